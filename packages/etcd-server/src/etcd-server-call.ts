@@ -59,8 +59,8 @@ export interface EtcdDeps extends ServerDeps {
   readonly calls: EtcdCallMeter
   readonly etcdBudget: EtcdBudget
   readonly connections: Map<Socket, EtcdConnection>
-  /** Throws UNIMPLEMENTED. */
-  findRoute(path: string): EtcdRoute
+  /** Throws UNIMPLEMENTED, or PERMISSION_DENIED if another user of the machine owns the connection. */
+  findRoute(path: string, socket: Socket): EtcdRoute
 }
 
 export interface CallHead {

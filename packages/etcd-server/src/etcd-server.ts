@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer'
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
-import type { TlsAcceptor } from '@cordillera/base'
+import type { LoopbackAcceptor, TlsAcceptor } from '@cordillera/base'
 import { EtcdError, etcdBudgetOf, etcdError, Status } from '@cordillera/etcd'
 import {
   type AddOn,
@@ -40,6 +40,7 @@ class EtcdServer implements AddOnPort<ServedEtcdNode> {
   readonly #json: SerialHttpConnections
   readonly #grpc: GrpcConnections
   readonly #tls: TlsAcceptor<Socket> | undefined
+  readonly #loopback: LoopbackAcceptor<Socket> | undefined
   readonly #connections = new Map<Socket, EtcdConnection>()
   /** Connections that have not shown their protocol yet, oldest first. */
   readonly #silent = new Set<Socket>()
@@ -52,7 +53,9 @@ class EtcdServer implements AddOnPort<ServedEtcdNode> {
       calls: new EtcdCallMeter(shared.meter),
       etcdBudget: etcdBudgetOf(shared.budget),
       connections: this.#connections,
-      findRoute: (path) => {
+      findRoute: (path, socket) => {
+        const refusal = shared.loopbackGuard?.refusalOf(socket)
+        if (refusal !== undefined) throw new EtcdError(Status.PERMISSION_DENIED, `cordillera: ${refusal.message}`)
         if (this.#services === undefined)
           throw new EtcdError(Status.UNAVAILABLE, `cordillera: ${requestGate.whyUnready()}`)
         return this.#services.findRoute(path)
@@ -69,14 +72,16 @@ class EtcdServer implements AddOnPort<ServedEtcdNode> {
       onSecure: (socket) => this.#accept(socket),
       onDistrusted: (socket) => this.#end(socket),
     })
+    this.#loopback = deps.loopbackGuard?.createAcceptor(this.#server, (socket) => this.#accept(socket))
+    const acceptor = this.#tls ?? this.#loopback
     for (const event of ['request', 'checkContinue', 'checkExpectation']) {
       this.#server.on(event, (req, res) => serveJson(deps, req, res))
     }
     this.#server.on('connection', (socket) => {
       socket.setKeepAlive(true, KEEPALIVE_MS)
       if (!admit(socket)) socket.destroy()
-      else if (this.#tls === undefined) this.#accept(socket)
-      else this.#tls.accept(socket)
+      else if (acceptor === undefined) this.#accept(socket)
+      else acceptor.accept(socket)
     })
   }
 
@@ -89,7 +94,7 @@ class EtcdServer implements AddOnPort<ServedEtcdNode> {
   }
 
   get size(): number {
-    return this.#connections.size
+    return this.#connections.size + (this.#loopback?.size ?? 0)
   }
 
   /** Closes one connection without a call, of the kind that has the most. */
@@ -99,12 +104,14 @@ class EtcdServer implements AddOnPort<ServedEtcdNode> {
       return among === undefined && oldest !== undefined && this.#silent.delete(oldest.destroy())
     }
     const kinds = [this.#json, this.#grpc, { size: this.#silent.size, dropIdle: dropSilent }]
+    if (this.#loopback !== undefined) kinds.push(this.#loopback)
     return kinds.sort((a, b) => b.size - a.size).some((kind) => kind.dropIdle(among))
   }
 
   /** Ends all streams at once, and gives other calls `graceMs` to finish. Idempotent. */
   async close(graceMs: number): Promise<void> {
     this.#tls?.close()
+    this.#loopback?.close()
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
     const timer = this.#deps.clock.after(graceMs, () => {
       for (const socket of this.#connections.keys()) socket.destroy()

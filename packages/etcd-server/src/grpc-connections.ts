@@ -121,7 +121,7 @@ export class GrpcConnections {
     const isGrpc = headers[':method'] === 'POST' && headers['content-type']?.startsWith(CONTENT_TYPE)
     try {
       if (!isGrpc) throw malformed('HTTP/2 is only for gRPC; send JSON over HTTP/1.1')
-      route = this.#deps.findRoute(headers[':path'] ?? '')
+      route = this.#deps.findRoute(headers[':path'] ?? '', socket)
       if ((headers['grpc-encoding'] ?? 'identity') !== 'identity') {
         throw new EtcdError(Status.UNIMPLEMENTED, 'cordillera: compressed requests are not supported')
       }

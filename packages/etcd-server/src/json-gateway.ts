@@ -55,7 +55,7 @@ export function serveJson(deps: EtcdDeps, req: IncomingMessage, res: ServerRespo
     } else {
       const jsonPath = METHOD_PATH.exec(path)?.[1]
       if (jsonPath === undefined || method !== 'POST') throw new EtcdError(Status.NOT_FOUND, NO_SUCH_PATH)
-      route = deps.findRoute(jsonPath)
+      route = deps.findRoute(jsonPath, socket)
       const timeoutMs = parseTimeout(headers['grpc-timeout'])
       const requiresLeader = headers['grpc-metadata-hasleader'] === 'true'
       startCall(deps, route, { socket, token: headers.authorization, timeoutMs, requiresLeader }, res)

@@ -1,11 +1,12 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { badRequest, sleep, type TlsAcceptor } from '@cordillera/base'
+import { badRequest, type LoopbackAcceptor, sleep, type TlsAcceptor } from '@cordillera/base'
 import type { FastifyInstance } from 'fastify'
 import type { AddOn, AddOnPort } from './add-on.js'
 import { checkReadiness } from './admin/health-routes.js'
 import { HttpFastPath } from './connections/http-fast-path.js'
 import { createNodeServer, type HttpAddress, listen } from './connections/node-server.js'
+import { otherUserRefusal } from './connections/other-users.js'
 import { splitTarget } from './connections/query.js'
 import { discardBody } from './connections/request-body.js'
 import { headRefusal } from './connections/request-head.js'
@@ -36,6 +37,7 @@ export class HttpServer<Node = never> {
   readonly #fastPath: HttpFastPath
   readonly #serial: SerialHttpConnections
   readonly #tls: TlsAcceptor<Socket> | undefined
+  readonly #loopback: LoopbackAcceptor<Socket> | undefined
   #connectionCount = 0
 
   static async create<Node = never>(
@@ -70,6 +72,7 @@ export class HttpServer<Node = never> {
         deps.streams.open.get(socket)?.stop('the trusted certificates have changed; resume the watch')
       },
     })
+    this.#loopback = deps.loopbackGuard?.createAcceptor(this.#server, (socket) => this.#serve(socket))
     this.#server
       .on('connection', (socket) => this.#accept(socket))
       .on('request', (req, res) => this.#dispatch(req, res, false))
@@ -100,6 +103,7 @@ export class HttpServer<Node = never> {
   async close(graceMs: number): Promise<void> {
     this.requestGate.close()
     this.#tls?.close()
+    this.#loopback?.close()
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
     const timer = this.#deps.clock.after(graceMs, () => {
       this.#fastPath.destroy()
@@ -114,9 +118,10 @@ export class HttpServer<Node = never> {
   }
 
   #accept(socket: Socket): void {
+    const acceptor = this.#tls ?? this.#loopback
     if (!this.#admit(socket)) socket.destroy()
-    else if (this.#tls === undefined) this.#serve(socket)
-    else this.#tls.accept(socket)
+    else if (acceptor === undefined) this.#serve(socket)
+    else acceptor.accept(socket)
   }
 
   #admit(socket: Socket): boolean {
@@ -128,7 +133,9 @@ export class HttpServer<Node = never> {
 
   #serve(socket: Socket): void {
     this.#deps.logins?.quotas.add(socket)
-    this.#fastPath.accept(socket)
+    // The fast path does not check the owner of a connection.
+    if (this.#deps.loopbackGuard?.refusalOf(socket) === undefined) this.#fastPath.accept(socket)
+    else this.#serial.accept(socket)
   }
 
   #freeSlot(): boolean {
@@ -139,7 +146,7 @@ export class HttpServer<Node = never> {
 
   /** Tries the path with more connections first, so a flood on one path spares the others. */
   #dropIdle(among?: ReadonlySet<Socket>): boolean {
-    const paths = [this.#fastPath, this.#serial, ...this.addOns]
+    const paths = [this.#fastPath, this.#serial, ...this.addOns, ...(this.#loopback ? [this.#loopback] : [])]
     return paths.sort((a, b) => b.size - a.size).some((path) => path.dropIdle(among))
   }
 
@@ -147,7 +154,7 @@ export class HttpServer<Node = never> {
     // No handler reads these bodies, so node:http would buffer them outside the budget.
     if (req.method === 'GET' || req.method === 'HEAD') discardBody(req)
     const { path, query } = splitTarget(req.url ?? '')
-    const refusal = headRefusal(req, this.#deps.hosts)
+    const refusal = otherUserRefusal(req, this.#deps.loopbackGuard) ?? headRefusal(req, this.#deps.hosts)
     if (refusal !== undefined) {
       sendProblem(res, problemOf(refusal), req.headers.host === undefined ? CLOSE : [])
     } else if (path.startsWith(KV_PATH)) {

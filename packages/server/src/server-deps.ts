@@ -2,6 +2,7 @@ import type { Socket } from 'node:net'
 import {
   type Clock,
   type Logger,
+  type LoopbackGuard,
   MemoryBudget,
   type MemoryReservation,
   SMALL_CALL_BYTES,
@@ -31,6 +32,8 @@ export interface HttpServerOptions {
   readonly hostNames?: readonly string[]
   /** Serves HTTPS instead of HTTP, under any host name. */
   readonly tls?: Tls<Socket> | undefined
+  /** Without `tls`: lets other users of the machine ask only for health and metrics. */
+  readonly loopbackGuard?: LoopbackGuard<Socket> | undefined
   /** Makes clients log in. Without it, everybody may do everything. */
   readonly authenticator?: Authenticator | undefined
   /** The metrics that the node will report. They are 0 until it has started. */
@@ -80,6 +83,7 @@ export interface ServerDeps {
   readonly loadConsole: (() => Promise<BuiltConsole>) | undefined
   readonly machine: MachineHealth | undefined
   readonly tls: Tls<Socket> | undefined
+  readonly loopbackGuard: LoopbackGuard<Socket> | undefined
 }
 
 export function createServerDeps(options: HttpServerOptions): ServerDeps {
@@ -117,6 +121,7 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
     acceptGuard: new AcceptStarvationGuard(clock),
     machine: options.machine,
     tls: options.tls,
+    loopbackGuard: options.loopbackGuard,
     hosts: new AllowedHosts(options.tls === undefined ? options.hostNames : 'any'),
   }
 }

@@ -43,7 +43,7 @@ export interface MemberOptions extends MemoryOptions {
   readonly tlsDir?: string | undefined
   /** With `tlsDir`: log the key of every write that arrives over the network. Needs `logLevel`. */
   readonly auditWrites?: boolean | undefined
-  /** Listen beyond loopback without TLS. Anybody who can reach the node may then do anything. */
+  /** Without TLS, serve other Unix users and listen beyond loopback. Anybody may then do anything. */
   readonly insecure?: boolean | undefined
   /** Failure domains of this node, outermost first: `region=a,zone=b`. None by default. */
   readonly locality?: string | undefined

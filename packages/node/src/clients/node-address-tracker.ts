@@ -84,7 +84,8 @@ export class NodeAddressTracker {
 
   /**
    * Resolves to the cluster id once a node answers. Rejects with `HANDSHAKE_REFUSED` for a wrong
-   * certificate or TLS setting, with `UNAUTHENTICATED`, or with `UNAVAILABLE` at the deadline.
+   * certificate, TLS setting or Unix user, with `UNAUTHENTICATED`, or with `UNAVAILABLE` at the
+   * deadline.
    * `onSilence` is told of each round of greetings that got no answer.
    */
   async find(deadlineMs: number, onSilence?: (error: CordilleraError) => void): Promise<string> {
@@ -262,7 +263,7 @@ function isPermanent(error: unknown): boolean {
   if (hasCode(error, 'UNAUTHENTICATED')) return true
   if (!(error instanceof CordilleraError) || error.code !== 'HANDSHAKE_REFUSED') return false
   const { reason } = error.details ?? {}
-  return ['certificate', 'needs-tls', 'no-tls'].includes(String(reason))
+  return ['certificate', 'needs-tls', 'no-tls', 'other-user'].includes(String(reason))
 }
 
 function messageOf(error: unknown): string {

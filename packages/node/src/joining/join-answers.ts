@@ -18,6 +18,7 @@ const MEANINGS = {
   'needs-tls': 'uses TLS, but this node does not',
   'no-tls': 'does not use TLS, but this node does',
   'wrong-certificate': 'and this node do not trust each other: give both a --tls-dir from the same CA',
+  'other-user': 'and this node run as different Unix users',
   'other-release': 'runs an incompatible release',
   refused: 'refused this node',
   empty: 'does not belong to a cluster yet',
@@ -51,6 +52,7 @@ const KINDS = new Map<string, JoinAnswer['kind']>([
   ['ECONNREFUSED', 'not-listening'],
   ['needs-tls', 'needs-tls'],
   ['no-tls', 'no-tls'],
+  ['other-user', 'other-user'],
   ['certificate', 'wrong-certificate'],
   // The peer checks our certificate after the handshake, and its error carries no reason.
   ['HANDSHAKE_REFUSED', 'wrong-certificate'],

@@ -57,7 +57,7 @@ export function clientPathTo(node: NodeId): string {
 
 /**
  * Only a node may speak for a client. Its own certificate must then never count as the client's,
- * even if the header is malformed. Without TLS, anybody may act as a node.
+ * even if the header is malformed. Without TLS, whoever is let in may act as a node.
  */
 export function originOf(
   own: Omit<ClientOrigin, 'through'>,
@@ -71,8 +71,9 @@ export function originOf(
   return { address, certificate, through: through?.split(',').map(Number) ?? [] }
 }
 
-export function refuseUpgrade(socket: Socket, status: string): void {
-  socket.end(`HTTP/1.1 ${status}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n`, () => socket.destroy())
+/** Each line of `headers` ends with CRLF. */
+export function refuseUpgrade(socket: Socket, status: string, headers = ''): void {
+  socket.end(`HTTP/1.1 ${status}\r\n${headers}Connection: close\r\nContent-Length: 0\r\n\r\n`, () => socket.destroy())
 }
 
 /**

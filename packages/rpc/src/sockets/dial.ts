@@ -13,6 +13,8 @@ import { requestUpgrade } from './request-upgrade.js'
 export const UNAUTHENTICATED_BYTES_MAX = 4 * HANDSHAKE_BYTES_MAX
 export const PEER_PATH = '/cordillera/peer'
 export const CLIENT_PATH = '/cordillera/client'
+/** Holds the explanation when a node without TLS refuses the Unix user of a connection. */
+export const OTHER_USER_HEADER = 'cordillera-other-user'
 
 export interface DialDeps {
   readonly clock: Clock
@@ -43,13 +45,21 @@ const NEEDS_TLS: HandshakeRefusal = {
   detail: 'it requires TLS; set --tls-dir',
 }
 
+function refusalIn(header: (name: string) => string | undefined): HandshakeRefusal | undefined {
+  if (header('upgrade') === TLS_UPGRADE) return NEEDS_TLS
+  const detail = header(OTHER_USER_HEADER)
+  // The text may end up on a terminal.
+  return detail === undefined ? undefined : { reason: 'other-user', detail: detail.replace(/[^ -~]/g, '?') }
+}
+
 export interface DialEvents {
   /** The host has an address. Without this event, the dial is still waiting for a look-up. */
   onResolved?(): void
   onOpen(socket: MessageSocket): void
   /**
    * A refused connection has the code `ECONNREFUSED`, an HTTP answer one like `HTTP_404`, and any
-   * other answer `NOT_HTTP`. `refusal` is set if the TLS settings of the two sides do not match.
+   * other answer `NOT_HTTP`. `refusal` is set if the TLS settings of the two sides do not match,
+   * or if the node does not serve our Unix user.
    */
   onFailed(error: Error, refusal?: HandshakeRefusal): void
 }
@@ -100,7 +110,7 @@ export function dial(
       onUpgraded: (ws) => {
         if (end()) events.onOpen(new MessageSocket(ws, socket, UNAUTHENTICATED_BYTES_MAX))
       },
-      onFailed: (error, upgrade) => fail(error, upgrade === TLS_UPGRADE ? NEEDS_TLS : undefined),
+      onFailed: (error, header) => fail(error, header && refusalIn(header)),
     }),
   )
   return () => {

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import type { Clock, Logger, MemoryBudget, Random, Tls } from '@cordillera/base'
+import type { Clock, Logger, LoopbackGuard, MemoryBudget, Random, Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import type { TransportHandlers } from '../transport.js'
 import type { Address } from './address.js'
@@ -57,6 +57,8 @@ export interface WebSocketTransportOptions {
   readonly advertise?: string
   /** Encrypts all connections. Nodes must then show a `node` certificate. */
   readonly tls?: Tls<Socket> | undefined
+  /** Without `tls`: refuses the connections of other users of the machine. */
+  readonly loopbackGuard?: LoopbackGuard<Socket> | undefined
   /** With TLS, a sender without a `node` certificate may make only these one-shot requests. */
   readonly isAllowedForClients?: (body: Uint8Array) => boolean
   /** Makes clients log in. */

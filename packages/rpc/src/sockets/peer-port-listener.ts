@@ -2,11 +2,11 @@ import type { Buffer } from 'node:buffer'
 import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Server } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { type Clock, CordilleraError, type Tls, type TlsAcceptor } from '@cordillera/base'
+import { type Clock, CordilleraError, type LoopbackGuard, type Tls, type TlsAcceptor } from '@cordillera/base'
 import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
 import { type Address, formatAddress } from './address.js'
 import { refuseUpgrade, type UpgradeRequest } from './client-relay.js'
-import { CLIENT_PATH, PEER_PATH, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
+import { CLIENT_PATH, OTHER_USER_HEADER, PEER_PATH, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
 import { MessageSocket } from './message-socket.js'
 import type { ThrottledLogger } from './throttled-logger.js'
 import { SOCKET_OPTIONS, WebSocketServer } from './ws.js'
@@ -15,6 +15,7 @@ interface ListenerOptions {
   readonly log: ThrottledLogger
   readonly connectionsMax: number
   readonly tls: Tls<Socket> | undefined
+  readonly loopbackGuard: LoopbackGuard<Socket> | undefined
   readonly events: ListenerEvents
 }
 
@@ -46,11 +47,13 @@ export class PeerPortListener {
   readonly #log: ThrottledLogger
   readonly #sockets = new Set<Socket>()
   readonly #events: ListenerEvents
-  readonly #tls: TlsAcceptor<Socket> | undefined
+  readonly #loopbackGuard: LoopbackGuard<Socket> | undefined
+  readonly #acceptor: TlsAcceptor<Socket> | undefined
 
-  constructor({ log, connectionsMax, tls, events }: ListenerOptions) {
+  constructor({ log, connectionsMax, tls, loopbackGuard, events }: ListenerOptions) {
     this.#log = log
     this.#events = events
+    this.#loopbackGuard = loopbackGuard
     this.#webSocketServers = new Map([
       [PEER_PATH, new WebSocketServer(SOCKET_OPTIONS)],
       [CLIENT_PATH, new WebSocketServer({ ...SOCKET_OPTIONS, ...CLIENT_OPTIONS })],
@@ -62,7 +65,7 @@ export class PeerPortListener {
       connectionsCheckingInterval: 1_000,
     })
     this.#server.maxConnections = connectionsMax
-    this.#tls = tls && this.#requireTls(tls, connectionsMax)
+    this.#acceptor = this.#insertAcceptor(tls, connectionsMax)
     this.#server.on('connection', (socket: Socket) => this.#track(socket))
     this.#server.on('upgrade', (request, socket, head) => this.#onUpgrade(request, socket as Socket, head))
     this.#server.on('request', (request, response) => {
@@ -98,7 +101,7 @@ export class PeerPortListener {
   /** Stops accepting and waits for all connections to close. Destroys them after `graceMs`. */
   async close(clock: Clock, graceMs: number): Promise<void> {
     const allClosed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
-    this.#tls?.close()
+    this.#acceptor?.close()
     const timer = clock.after(graceMs, () => {
       for (const socket of this.#sockets) socket.destroy()
     })
@@ -106,16 +109,16 @@ export class PeerPortListener {
     timer.cancel()
   }
 
-  /** Puts the TLS handshake between a new connection and the HTTP parser. */
-  #requireTls(tls: Tls<Socket>, connectionsMax: number): TlsAcceptor<Socket> {
+  /** Puts the TLS handshake, or the check of its owner, between a connection and the HTTP parser. */
+  #insertAcceptor(tls: Tls<Socket> | undefined, connectionsMax: number): TlsAcceptor<Socket> | undefined {
     // `node:http` attaches its parser in its own listener, which so far is the only one.
     const [attachParser] = this.#server.listeners('connection')
-    const acceptor = tls.createAcceptor({
-      connectionsMax,
-      onSecure: (socket) => attachParser!.call(this.#server, socket),
-      onDistrusted: (socket) => socket.destroy(),
-    })
-    this.#server.removeAllListeners('connection').on('connection', (tcp) => acceptor.accept(tcp))
+    const parse = (socket: Socket): void => attachParser!.call(this.#server, socket)
+    const acceptor =
+      tls?.createAcceptor({ connectionsMax, onSecure: parse, onDistrusted: (socket) => socket.destroy() }) ??
+      this.#loopbackGuard?.createAcceptor(this.#server, parse)
+    if (acceptor !== undefined)
+      this.#server.removeAllListeners('connection').on('connection', (tcp) => acceptor.accept(tcp))
     return acceptor
   }
 
@@ -127,6 +130,12 @@ export class PeerPortListener {
   }
 
   #onUpgrade(request: IncomingMessage, socket: Socket, head: Buffer): void {
+    const refusal = this.#loopbackGuard?.refusalOf(socket)
+    if (refusal !== undefined) {
+      this.#log.warn('other-user-refused', '', { detail: refusal.message })
+      refuseUpgrade(socket, '403 Forbidden', `${OTHER_USER_HEADER}: ${refusal.message}\r\n`)
+      return
+    }
     const { headers, url = '' } = request
     const [path, wantedNode] = url.split(RELAY_QUERY)
     const webSocketServer = this.#webSocketServers.get(path)

@@ -6,8 +6,8 @@ import { clientWebSocketOn } from './ws.js'
 
 interface UpgradeEvents {
   onUpgraded(ws: WebSocket): void
-  /** `upgrade` is the answer's header of that name. The listener must destroy the socket. */
-  onFailed(error: Error, upgrade?: string): void
+  /** `header` looks up a header of the answer. The listener must destroy the socket. */
+  onFailed(error: Error, header?: (name: string) => string | undefined): void
 }
 
 /** RFC 6455, section 1.3. */
@@ -51,7 +51,7 @@ export function requestUpgrade(socket: Socket, url: URL, headers: Record<string,
       events.onFailed(Object.assign(new Error('it did not answer with HTTP'), { code: 'NOT_HTTP' }))
     } else if (status !== '101') {
       const error = Object.assign(new Error(`it answered with HTTP status ${status}`), { code: `HTTP_${status}` })
-      events.onFailed(error, headerOf(head, 'upgrade'))
+      events.onFailed(error, (name) => headerOf(head, name))
     } else if (
       headerOf(head, 'upgrade')?.toLowerCase() !== 'websocket' ||
       headerOf(head, 'sec-websocket-accept') !== accept

@@ -63,6 +63,7 @@ export class WebSocketTransport implements Transport {
       log: this.#log,
       connectionsMax,
       tls: options.tls,
+      loopbackGuard: options.loopbackGuard,
       events: {
         onAccept: (...accepted) => this.#onAccept(...accepted),
         tryRelay: (upgrade) => this.#tryRelay(upgrade),

@@ -29,7 +29,7 @@ export const startSettings = {
   advertise: optional('H:P', 'address that other nodes connect to, if not --peer', parseAddress),
   tlsDir: optional('DIR', 'directory with the node certificate; see cert create', parsePath),
   auditWrites: toggle('with --tls-dir: log the key of every write'),
-  insecure: toggle('listen beyond loopback without TLS'),
+  insecure: toggle('without TLS, serve other users and machines'),
   init: toggle('create a cluster; ignored if the directory has data'),
   initialNodes: optional('N', 'with --init: size of the new cluster (1)', wholeNumber({ min: 1, max: 100 })),
   initialRanges: optional('N', 'number of ranges of a new cluster (1)', wholeNumber({ min: 1, max: 10_000 })),
@@ -77,6 +77,7 @@ export const demoSettings = {
   consolePort: optional('PORT', 'port of the console (the first HTTP port + 10)', wholeNumber({ min: 1, max: 65_535 })),
   open: toggle('open the console in a browser'),
   logLevel: startSettings.logLevel,
+  insecure: toggle('serve the other users of this machine too'),
 } as const
 
 const tokenFile = optional('FILE', 'log in with the token in this file', parsePath)

@@ -24,6 +24,8 @@ export interface StartConfig extends CacheSizes {
   readonly auditsWrites?: boolean
   /** True if other machines can reach the node without TLS. */
   readonly isInsecure: boolean
+  /** Set if a node without TLS serves every user of its machine. */
+  readonly servesAllUsers?: boolean
   /** Whether a node with an empty directory bootstraps a cluster or joins one. */
   readonly bootstrap: BootstrapConfig
   readonly locality: string
@@ -69,6 +71,7 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     tlsPath: tlsDir === undefined ? undefined : resolve(tlsDir),
     ...(settings.auditWrites && { auditsWrites: true }),
     isInsecure: insecure && exposed !== undefined,
+    ...(insecure && { servesAllUsers: true }),
     bootstrap: bootstrapConfigOf(settings, advertise),
     locality: settings.locality,
     ...(settings.weight !== undefined && { weight: settings.weight }),

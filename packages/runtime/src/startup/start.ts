@@ -1,4 +1,4 @@
-import { CordilleraError, type Logger, loadLazily, MemoryBudget } from '@cordillera/base'
+import { CordilleraError, type Logger, loadLazily, MemoryBudget, waitAtMost } from '@cordillera/base'
 import { isGreeting, NODE_METRICS, NodeHealth } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
 import { defaultMultiRaftLimits } from '@cordillera/replicas'
@@ -14,6 +14,7 @@ import { planMemory } from '../config/memory-plan.js'
 import { advertised, type StartConfig } from '../config/start-config.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
+import { SocketOwnerGuard } from '../loopback/socket-owner-guard.js'
 import type { SupervisorLink } from '../machine/supervisor-link.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
 import { processMemory } from '../platform/process-memory.js'
@@ -46,6 +47,8 @@ const OPEN_FILES_WANTED = 4_096
 
 /** See {@link DRAIN_TIMEOUT_MS}. */
 const HTTP_GRACE_MS = 5_000
+/** Closing a file needs a thread of the pool, and a stalled disk may hold all of them. */
+const GUARD_CLOSE_MS = 100
 
 /**
  * Starts a node with a real disk, clock and sockets. Releases them if it fails.
@@ -99,12 +102,19 @@ async function startOnce(
   )
   const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
   if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
+  const release = async (error: unknown): Promise<never> => {
+    await directory.close()
+    throw error
+  }
+  const isGuarded = tls === undefined && !config.servesAllUsers
+  const loopbackGuard = isGuarded ? await SocketOwnerGuard.open(logger).catch(release) : undefined
   const options = {
     clock,
     logger,
     budget,
     hostNames: config.httpHostNames,
     tls,
+    loopbackGuard,
     authenticator,
     version,
     nodeMetrics: NODE_METRICS,
@@ -117,8 +127,8 @@ async function startOnce(
     },
   }
   const server = await HttpServer.create(options, addOns).catch(async (error) => {
-    await directory.close()
-    throw error
+    await loopbackGuard?.close()
+    return release(error)
   })
   if (supervisor !== undefined) supervisor.server = server
   const sampling = recorder.startSampling(() => server.metrics.sample())
@@ -131,6 +141,7 @@ async function startOnce(
     listen: config.peer,
     advertise,
     tls,
+    loopbackGuard,
     authenticator,
     isAllowedForClients: isGreeting,
     clock,
@@ -203,6 +214,7 @@ async function startOnce(
       void memoryMonitor.close()
       // With a stalled disk the process may be slow to exit, so disconnect the clients now.
       void server.close(0)
+      void loopbackGuard?.close()
     })
     let leaving: Promise<void> | undefined
     const leaveBalancers = (fallback: 0 | 'auto'): Promise<void> => {
@@ -221,11 +233,12 @@ async function startOnce(
       }
       // A stalled disk must not hold up the stop.
       void memoryMonitor.close()
-      await running.stop()
+      await running.stop().finally(() => loopbackGuard && waitAtMost(clock, GUARD_CLOSE_MS, loopbackGuard.close()))
     }
     return { httpAddress, node, leaveBalancers, lossDetector, stop }
   } catch (error) {
     await Promise.allSettled([server.close(0), transport.close(), memoryMonitor.close(), directory.close()])
+    await loopbackGuard?.close()
     throw listenError(error, formatAddress(config.peer), '--peer')
   }
 }

@@ -24,6 +24,7 @@ const JOIN_STEPS = Object.entries({
   'needs-tls': 'restart this node with a copy of the --tls-dir of',
   'no-tls': 'use --tls-dir on all nodes or on none; it is missing at',
   'wrong-certificate': "fill this node's --tls-dir with valid certificates from the same CA as",
+  'other-user': 'use --tls-dir or --insecure on all nodes, or run this one as the same Unix user as',
   'other-release': 'install the same release as',
   'wrong-port': 'restart this node with a --peer address in --join, instead of',
   refused: 'look for the reason in the log of',

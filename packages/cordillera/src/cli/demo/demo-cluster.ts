@@ -20,6 +20,7 @@ export interface DemoClusterOptions extends Omit<DemoNodeOptions, 'number' | 'ht
   readonly peerPort: number
   readonly etcdPort: number
   readonly logLevel: string
+  readonly insecure?: boolean
 }
 
 export interface DemoRequest {
@@ -143,10 +144,10 @@ export class DemoCluster {
   }
 
   #create(bootstrapFlags: readonly string[]): DemoNode {
-    const { httpPort, peerPort, etcdPort, logLevel } = this.#options
+    const { httpPort, peerPort, etcdPort, logLevel, insecure } = this.#options
     const i = this.nodes.length
     const addresses = ['--peer', `${HOST}:${peerPort + i}`, '--etcd', `${HOST}:${etcdPort + i}`]
-    const args = [...addresses, '--log-level', logLevel, ...bootstrapFlags]
+    const args = [...addresses, '--log-level', logLevel, ...(insecure ? ['--insecure'] : []), ...bootstrapFlags]
     const node = new DemoNode({ ...this.#options, number: i + 1, http: `${HOST}:${httpPort + i}`, args })
     this.nodes.push(node)
     return node

@@ -1,15 +1,24 @@
 import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders, type IncomingMessage, type ServerResponse } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
 import { pipeline } from 'node:stream'
 import type { DemoState } from '@cordillera/api'
-import { CordilleraError, conflict, Deferred, hasCode, silentLogger } from '@cordillera/base'
+import {
+  CordilleraError,
+  conflict,
+  Deferred,
+  hasCode,
+  type LoopbackAcceptor,
+  type LoopbackGuard,
+  silentLogger,
+} from '@cordillera/base'
 import { loadConsole, messageOf } from '@cordillera/runtime'
 import {
   AllowedHosts,
   ConsoleFileServer,
   crossSiteRefusal,
   isConsoleVisit,
+  otherUserRefusal,
   problemOf,
   sendProblem,
 } from '@cordillera/server'
@@ -23,6 +32,8 @@ export interface DemoServerDeps {
   readonly cluster: Pick<DemoCluster, 'nodes' | 'running' | 'add'>
   readonly load: Pick<DemoLoad, 'state' | 'check' | 'start' | 'stop' | 'verify' | 'outdateCheck' | 'dismissCheck'>
   readonly tour: Pick<DemoTour, 'state' | 'start' | 'stop' | 'dismissFailure'>
+  /** The nodes cannot keep other users out here, because they see only this process. */
+  readonly loopbackGuard?: LoopbackGuard<Socket> | undefined
 }
 
 const HOSTS = new AllowedHosts()
@@ -40,10 +51,19 @@ export class DemoServer {
   readonly #closing = new AbortController()
   readonly #ready = new Deferred<void>()
   readonly #files = new ConsoleFileServer(loadConsole, silentLogger)
+  readonly #loopback: LoopbackAcceptor<Socket> | undefined
   #adding: Promise<unknown> | undefined
 
   constructor(deps: DemoServerDeps) {
     this.#deps = deps
+    // `node:http` attaches its parser in its own listener, which so far is the only one.
+    const [attachParser] = this.#server.listeners('connection')
+    const loopback = deps.loopbackGuard?.createAcceptor(this.#server, (socket) =>
+      attachParser!.call(this.#server, socket),
+    )
+    if (loopback !== undefined)
+      this.#server.removeAllListeners('connection').on('connection', (socket) => loopback.accept(socket))
+    this.#loopback = loopback
   }
 
   /** Resolves to the port. Unless it was chosen by the user, a free one replaces a port in use. */
@@ -67,6 +87,7 @@ export class DemoServer {
 
   close(): void {
     this.#closing.abort()
+    this.#loopback?.close()
     this.#server.close()
     this.#server.closeAllConnections()
   }
@@ -74,7 +95,7 @@ export class DemoServer {
   async #serve(req: IncomingMessage, res: ServerResponse): Promise<void> {
     res.setHeader('Cordillera-Demo', '1').setHeader('X-Content-Type-Options', 'nosniff')
     try {
-      const refusal = crossSiteRefusal(req, HOSTS)
+      const refusal = otherUserRefusal(req, this.#deps.loopbackGuard) ?? crossSiteRefusal(req, HOSTS)
       if (refusal !== undefined) throw refusal
       if (isConsoleVisit(req)) return this.#files.serve(res, req.url!.split('?', 1)[0]!)
       if (!isRead(req)) await this.#ready.promise

@@ -1,8 +1,14 @@
 import { spawn } from 'node:child_process'
 import { readdir } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
-import type { CordilleraError } from '@cordillera/base'
-import { type demoSettings, invalidConfig, makeDirectory, type SettingValues } from '@cordillera/runtime'
+import { type CordilleraError, silentLogger } from '@cordillera/base'
+import {
+  type demoSettings,
+  invalidConfig,
+  makeDirectory,
+  type SettingValues,
+  SocketOwnerGuard,
+} from '@cordillera/runtime'
 import type { CommandIo } from '../command-context.js'
 import { COMMAND_SCRIPT } from '../package-files.js'
 import { onHangUp } from '../signals.js'
@@ -33,9 +39,10 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
   const cluster = new DemoCluster({ ...settings, etcdPort, bin: COMMAND_SCRIPT, root, environment, print, onFailure })
   const load = new DemoLoad(cluster)
   const tour = new DemoTour({ cluster, load, root, print, isWaiting: found === 0 && count === NODES })
-  const server = new DemoServer({ cluster, load, tour })
   await cluster.create(count)
   await makeDirectory(root, 0o777)
+  const loopbackGuard = settings.insecure ? undefined : await SocketOwnerGuard.open(silentLogger)
+  const server = new DemoServer({ cluster, load, tour, loopbackGuard })
   const ended = new Promise((resolve) => ending.signal.addEventListener('abort', resolve))
   endOnSignal(cluster, ending, io)
   print(`Starting ${count} nodes in ${displayPath(root)} …`)
@@ -54,6 +61,7 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
     await ended
   } finally {
     server.close()
+    await loopbackGuard?.close()
     await tour.close()
     load.stop()
     await cluster.stop()
