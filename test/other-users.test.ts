@@ -4,6 +4,7 @@ import { connect as connectSocket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
+import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { open } from 'cordillera'
 import { describe, expect, test } from 'vitest'
@@ -13,13 +14,13 @@ import { demoFlags, startDemo } from './support/demo.js'
 import { afterTest, closedAfterTest, newNode, scratchDirectory } from './support/scratch.js'
 
 const [OWNER, STRANGER] = [60_001, 60_002]
-const CLIENT = compiled('test/support/other-user.ts')
+const CLIENT = fileURLToPath(compiled('test/support/other-user.ts'))
 const REFUSAL = 'serves only its own Unix user and root. Run this client or proxy as that user'
 
 const canSwitchUsers =
   process.platform === 'linux' &&
   process.getuid!() === 0 &&
-  spawnSync(process.execPath, [CLIENT], { uid: STRANGER, gid: STRANGER }).status === 0
+  spawnSync(process.execPath, ['--check', CLIENT], { uid: STRANGER, gid: STRANGER }).status === 0
 
 function runAs(uid: number, ...args: string[]): Promise<{ stdout: string }> {
   return promisify(execFile)(process.execPath, args, { uid, gid: uid })

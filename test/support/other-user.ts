@@ -11,7 +11,7 @@ const requests = process.argv.slice(2)
 async function outcomeOf(method: string, target: string): Promise<string> {
   if (method === 'connect') {
     const db = connect(target)
-    const outcome = await db.get('secret').catch((error) => `${error.code} ${error.message}`)
+    const outcome = await db.get('secret').catch((error) => `${error.cause?.code} ${error.message}`)
     await db.close()
     return String(outcome)
   }
