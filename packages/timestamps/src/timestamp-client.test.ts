@@ -421,6 +421,34 @@ describe('snapshots', () => {
     expect(s.snapshots.report()).toEqual({ oldestSnapshot: 51, holds: undefined, hasSnapshots: false })
   })
 
+  it('are not visited again while they stay open, and each holds its version until it closes', async () => {
+    const s = setUp()
+    let visits = 0
+    const watched = () => ({
+      get start() {
+        visits++
+        return 'a'
+      },
+      end: 'b',
+    })
+    const all = Array.from({ length: 3_000 }, () => [watched()])
+    for (const [i, spans] of all.entries()) {
+      s.snapshots.openShared(s.clock.now() + 1_000, () => {}, spans)
+      s.sent(i).answer(100 + i)
+    }
+    const held = async (): Promise<Version | undefined> => {
+      await s.pass(1_000)
+      return s.snapshots.report().holds?.at('a')
+    }
+    expect(await held()).toBe(100)
+    visits = 0
+    expect([await held(), visits]).toEqual([100, 0])
+    for (let i = 0; i < 2_000; i++) s.snapshots.close(100 + i, false, all[i])
+    expect(await held()).toBe(2_100)
+    for (let i = 2_000; i < all.length; i++) s.snapshots.close(100 + i, false, all[i])
+    expect([await held(), s.snapshots.size]).toEqual([undefined, 0])
+  })
+
   it('stay open for a cursor although another scan at that timestamp ends later', async () => {
     const s = setUp()
     open(s, 0)
