@@ -37,6 +37,19 @@ export function lackOfSpaceIn(error: unknown): Error | undefined {
   return causeChain(error).findLast((cause) => isOutOfSpace(cause) || cause.code === 'DISK_FULL')
 }
 
+/** POSIX gives EAGAIN or EACCES for a lock that is held. The last text is LevelDB's own. */
+const LOCK_IS_HELD = /: (?:Resource temporarily unavailable|Permission denied|already held by process)$/
+
+/**
+ * Why LevelDB could not take its lock, or undefined for any other error. `classic-level` reports
+ * `LEVEL_LOCKED` whenever `fcntl` fails, even on a file system that has no locks.
+ */
+export function lockFailureIn(error: unknown): 'held' | 'unsupported' | undefined {
+  const message = causeChain(error).findLast(({ code }) => code === 'LEVEL_LOCKED')?.message
+  if (message === undefined) return undefined
+  return message.startsWith('IO error: lock ') && !LOCK_IS_HELD.test(message) ? 'unsupported' : 'held'
+}
+
 /** Under Jest, the errors of Node.js and of native addons have another `Error` class. */
 export function isError(error: unknown): error is Error {
   return error instanceof Error || isNativeError(error)

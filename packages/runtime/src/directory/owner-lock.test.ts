@@ -94,4 +94,13 @@ describe.runIf(process.platform === 'linux')('between containers without flock',
     failOpening('lock LOCK: Invalid argument', 'LEVEL_LOCKED')
     await expect(claimDirectory(path)).rejects.toThrow('lacks F_OFD_SETLK')
   })
+
+  test.each(['No locks available', 'Function not implemented', 'Operation not supported', 'Input/output error'])(
+    'a lock that fails with "%s" is not reported as another owner',
+    async (why) => {
+      failOpening(`lock LOCK: ${why}`, 'LEVEL_LOCKED')
+      const refusal = { code: 'DIRECTORY_INVALID', message: expect.stringContaining(why) }
+      await expect(claimDirectory(path)).rejects.toMatchObject(refusal)
+    },
+  )
 })

@@ -113,3 +113,21 @@ it('does not blame the source for a full temporary directory', async () => {
   onTestFinished(() => opening.mockRestore())
   await expect(countEntries(source)).rejects.toMatchObject(refusal)
 })
+
+it.skipIf(process.platform === 'win32')('reads a source on a file system without locks', async () => {
+  const { source } = await sourceWith('ldb')
+  const failLock = (why: string): void => {
+    const cause = Object.assign(new Error(`IO error: lock LOCK: ${why}`), { code: 'LEVEL_LOCKED' })
+    opening.mockImplementation(function (this: CheckedLevel) {
+      const isLock = this.location.endsWith('source-lock')
+      return isLock ? Promise.reject(new Error('failed to open', { cause })) : Reflect.apply(open, this, [])
+    })
+  }
+  const { open } = CheckedLevel.prototype
+  const opening = vi.spyOn(CheckedLevel.prototype, 'open')
+  onTestFinished(() => opening.mockRestore())
+  failLock('No locks available')
+  expect(await countEntries(source)).toBe(ENTRIES)
+  failLock('Resource temporarily unavailable')
+  await expect(countEntries(source)).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
+})

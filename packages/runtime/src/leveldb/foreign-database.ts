@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError, MAKE_ROOM } from '@cordillera/base'
 import { isOpenInThisProcess } from '../directory/directory-lock.js'
-import { causeChain, invalidConfig, lackOfSpaceIn, messageOf } from '../errors.js'
+import { causeChain, invalidConfig, lackOfSpaceIn, lockFailureIn, messageOf } from '../errors.js'
 import { assertLevelDbLoaded, CheckedLevel } from './checked-level.js'
 import { createTemporaryFolder } from './temporary-folder.js'
 import { verifyForeignFiles } from './verify-foreign-files.js'
@@ -95,7 +95,8 @@ async function* pagesOf(
 
 /**
  * Holds the source's lock through an empty database whose lock file is a link to it. Returns
- * undefined if the source cannot be locked at all, such as on a read-only disk.
+ * undefined if the source cannot be locked at all, such as on a read-only disk or on a file system
+ * without locks.
  */
 async function tryLock(source: string, scratch: string): Promise<Lock | undefined> {
   const inUse = new CordilleraError('DIRECTORY_IN_USE', { detail: `${source} is open; close it before you import it` })
@@ -112,7 +113,7 @@ async function tryLock(source: string, scratch: string): Promise<Lock | undefine
     await lock.open()
     return lock
   } catch (error) {
-    if ((error as { cause?: { code?: string } }).cause?.code === 'LEVEL_LOCKED') throw inUse
+    if (lockFailureIn(error) === 'held') throw inUse
     return undefined
   }
 }
