@@ -45,6 +45,8 @@ it.each([
   ['BAD_REQUEST', 'looks like seconds', '{"key":"k","value":"","expiresAt":1893456000}'],
   ['BAD_REQUEST', 'encoding', '{"key":"6b","value":"","encoding":"hex"}'],
   ['BAD_ENCODING', 'base64url', '{"key":"a!","value":"","encoding":"base64url"}'],
+  ['BAD_ENCODING', 'in standard base64', '{"key":"k","value":"c28/Pz8+","valueEncoding":"base64url"}'],
+  ['BAD_REQUEST', 'their encodings', '{"key":"aw==","value":null,"encoding":"base64url"}'],
   ['BAD_REQUEST', 'keyEncoding', '{"key":"6b","value":"","keyEncoding":"hex"}'],
   ['BAD_REQUEST', 'valueEncoding', '{"key":"k","value":"[1]","valueEncoding":"tuple"}'],
   ['BAD_REQUEST', 'leave out', '{"key":"aw","value":"","encoding":"base64url","keyEncoding":"base64url"}'],
@@ -106,6 +108,18 @@ it.each([
 ])('says what is wrong with %j', async (stdin, fault) => {
   expect((await node.run(['kv', 'import'], { stdin })).err).toMatch(fault)
 })
+
+const ETCD_ENTRY = '{"key":"YXBw","create_revision":2,"mod_revision":2,"version":1,"value":"MQ=="}'
+
+it.each([`{"header":{"revision":2},"kvs":[${ETCD_ENTRY}]}`, `[${ETCD_ENTRY}]`, ETCD_ENTRY])(
+  "does not store the base64 of etcd's JSON as keys: %#",
+  async (stdin) => {
+    answerWith(json({}))
+    for (const flags of [[], ['--key-field', 'key']])
+      expect((await node.run(['kv', 'import', ...flags], { stdin })).err).toMatch(/base64.*cordillera etcd import/)
+    expect(sentOps()).toEqual([])
+  },
+)
 
 it('suggests quotes if the shell has split a value', async () => {
   const { err } = await node.run(['kv', 'import', '--key-field', 'user', 'id', 'users.jsonl'])

@@ -54,10 +54,14 @@ function parseEntry(text: string): Entry {
   // The lines of an HTTP scan have a version, but every write gets a new one.
   const { key, value, expiresAt, encoding, keyEncoding, valueEncoding, version: _, ...others } = parseObject(text)
   const [other] = Object.keys(others)
+  if (other !== undefined) refuseEtcdJson(others)
   if (other === undefined && Array.isArray(key))
     throw badRequest('write a tuple inside a string, as in "key":"[\\"ada\\", 17]", with "keyEncoding":"tuple"')
   if (other !== undefined || typeof key !== 'string' || typeof value !== 'string') {
     const fault = other === undefined ? '"key" and "value" must be strings' : `unknown field ${quoted(other)}`
+    // --key-field would store the key or the value without decoding it.
+    if ([encoding, keyEncoding, valueEncoding].some(isBase64Name))
+      throw badRequest(`${fault}; an entry has "key", "value" and their encodings, as --help shows`)
     throw badRequest(`${fault}; to import plain documents, name their key with --key-field${wrapperHint(others)}`)
   }
   // jq writes null for a field that its input lacks.
@@ -72,6 +76,19 @@ function parseEntry(text: string): Entry {
     keyEncoding: isTuple ? 'base64url' : (both ?? checkedEncoding('keyEncoding', keyEncoding)),
     valueEncoding: both ?? checkedEncoding('valueEncoding', valueEncoding),
   }
+}
+
+function isBase64Name(encoding: unknown): boolean {
+  return encoding === 'base64' || encoding === 'base64url'
+}
+
+/** Recognizes the output of `etcdctl get -w json`, and each of its `kvs`. */
+function refuseEtcdJson(object: Record<string, unknown>): void {
+  const entry: unknown = Array.isArray(object.kvs) ? object.kvs[0] : object
+  if (typeof entry !== 'object' || entry === null || !('create_revision' in entry && 'mod_revision' in entry)) return
+  throw badRequest(
+    'this is JSON from etcd, whose keys and values are base64; copy them with "cordillera etcd import", or write each of "kvs" as {"key":…,"value":…,"encoding":"base64url"}',
+  )
 }
 
 function checkedEncoding(name: string, encoding: unknown): 'base64url' | undefined {
@@ -94,6 +111,7 @@ function checkedExpiry(ms: unknown): number {
 
 function keyOfDocument(text: string, field: string): string {
   const document = parseObject(text)
+  if (field === 'key' || !Object.hasOwn(document, field)) refuseEtcdJson(document)
   if (!Object.hasOwn(document, field)) {
     const some = Object.keys(document).slice(0, 10).map(quoted).join(', ')
     throw badRequest(
@@ -185,8 +203,10 @@ function checkField(entry: Entry, name: 'key' | 'value', bytesMax: number): void
     if (!text.isWellFormed()) throw badEncoding(`the ${name} has a lone surrogate, which UTF-8 cannot hold`)
   } else {
     const digits = text.length % 4 === 0 ? text.replace(/={1,2}$/, '') : text
-    if (Buffer.from(digits, 'base64url').toString('base64url') !== digits)
-      throw badEncoding(`the ${name} is not valid base64url`)
+    if (Buffer.from(digits, 'base64url').toString('base64url') !== digits) {
+      const hint = /[+/]/.test(text) ? '; in standard base64, replace "+" with "-", and "/" with "_"' : ''
+      throw badEncoding(`the ${name} is not valid base64url${hint}`)
+    }
   }
   const bytes = Buffer.byteLength(text, encoding)
   if (bytes <= bytesMax) return
