@@ -30,7 +30,7 @@ export interface Backend {
   failure(): Error | undefined
   /** Resolves with that fault. Only the backends of a directory have it. */
   readonly failed?: Promise<unknown>
-  /** True if the fault was a full disk, and the backend will recover from it. */
+  /** True if the fault was a full disk or damage, and the backend will try to recover from it. */
   readonly isReopening?: boolean
   isDirectoryGone?(): boolean
   /** Looks at the directory now. Returns an error if the node can no longer rely on it. */

@@ -25,8 +25,8 @@ export interface NodeRequest {
   readonly createIfMissing: boolean
   /** The node's other users: any process, other databases of this thread, or nobody. */
   readonly sharedWith: 'processes' | 'thread' | 'nobody'
-  /** Open the directory again if a full disk stops its node. Only for a standalone one. */
-  readonly reopens?: boolean
+  /** Like `start`, after a full disk or damage has stopped the node. Only for a standalone one. */
+  readonly restart?: ((path: string) => Promise<Backend>) | undefined
   /** Must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
   start(path: string): Promise<Backend>
 }
@@ -49,12 +49,14 @@ const nodes = new BackendPool()
 export async function useNode(location: string, request: NodeRequest): Promise<BackendHandle> {
   const path = realPath(resolve(location))
   if (!request.createIfMissing && !nodes.has(path)) await requireDatabase(path, location)
-  const reopen = () => requireDatabase(path, location).then(() => ownOrShare(path, request))
+  const { sharedWith, restart } = request
   const start = async (): Promise<Backend> => {
     const first = await ownOrShare(path, request)
-    return request.reopens ? new ReopeningBackend(first, reopen) : first
+    if (restart === undefined) return first
+    const reopen = () => requireDatabase(path, location).then(() => ownOrShare(path, { sharedWith, start: restart }))
+    return new ReopeningBackend(first, reopen)
   }
-  if (request.sharedWith !== 'nobody') return nodes.use(path, start)
+  if (sharedWith !== 'nobody') return nodes.use(path, start)
   const backend = await start()
   return { backend, release: () => backend.stop() }
 }

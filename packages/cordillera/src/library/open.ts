@@ -104,23 +104,24 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   if (options.multithreading && (isInMemory || sharedWith !== 'processes'))
     throw badRequest('other threads cannot share this database; remove the option "multithreading"')
   let { compression } = config
-  const start = async (path: string): Promise<Backend> => {
+  const start = async (path: string, acceptsDamage = config.acceptsDamage): Promise<Backend> => {
     if (readOnly)
       return (await loadLazily(() => import('./volatile-nodes.js'))).startReadOnlyNode(
         path,
         sizes,
         config.verifiesTables,
       )
-    const node = { ...config, ...sizes, compression }
+    const node = { ...config, ...sizes, compression, acceptsDamage }
     if (isMember) return startMemberNode(node)
     return startStandaloneNode(path, { ...node, isShared: !exclusive, skipsSyncs: !sync })
   }
   let started: Backend | undefined
   const startHere = async (path: string): Promise<Backend> => (started = await start(path))
+  // Nobody has accepted a loss that happens while the application runs.
+  const restart = isMember || readOnly ? undefined : async (path: string) => (started = await start(path, false))
   let startInMemory: (() => Promise<Backend>) | undefined
   const use = async (createIfMissing: boolean): Promise<BackendHandle> => {
-    if (!isInMemory)
-      return useNode(location, { createIfMissing, sharedWith, reopens: !isMember && !readOnly, start: startHere })
+    if (!isInMemory) return useNode(location, { createIfMissing, sharedWith, start: startHere, restart })
     startInMemory ??= (await loadLazily(() => import('./volatile-nodes.js'))).memoryNodeStarter(sizes.memoryMiB)
     const backend = await startInMemory()
     return { backend, release: () => backend.stop() }

@@ -1,22 +1,25 @@
-import { sleep } from '@cordillera/base'
+import { hasCode, sleep } from '@cordillera/base'
 import { lackOfSpaceIn } from '@cordillera/runtime'
 import { type Backend, keepingAlive } from './backend.js'
 
 /** Each attempt reads the directory, and a full disk rarely clears within a second. */
 const RETRY_MS = 1_000
+/** A disk that keeps damaging tables needs a person, and each repair keeps a copy of the files. */
+export const REOPENS_AFTER_DAMAGE_MAX = 3
 
 /**
- * Opens a standalone database again after a full disk has stopped it. LevelDB refuses all writes
- * once a compaction has failed, and even gets start compactions. Every other fault stays final.
+ * Opens a standalone database again after a full disk or a damaged table has stopped it. LevelDB
+ * refuses all writes once a compaction has failed, and even gets start compactions. Opening repairs
+ * what it can. Every other fault stays final, and so does damage that prevents opening.
  */
 export class ReopeningBackend implements Backend {
   readonly isStandalone = true
-  isReopening = false
   readonly #open: () => Promise<Backend>
   #current!: Backend
   #attempt: Promise<void> | undefined
-  /** Why the database could not be opened again. */
-  #finalFailure: Error | undefined
+  /** Why the last attempt could not open the database again. */
+  #openFailure: Error | undefined
+  #reopensAfterDamage = 0
   #isStopped = false
 
   constructor(first: Backend, open: () => Promise<Backend>) {
@@ -48,8 +51,15 @@ export class ReopeningBackend implements Backend {
     return this.#current.limiter
   }
 
+  get isReopening(): boolean {
+    const failure = this.failure()
+    if (lackOfSpaceIn(failure) !== undefined) return true
+    const mayRepair = this.#openFailure === undefined && this.#reopensAfterDamage < REOPENS_AFTER_DAMAGE_MAX
+    return mayRepair && hasCode(failure, 'STATE_DAMAGED')
+  }
+
   failure(): Error | undefined {
-    return this.#finalFailure ?? this.#current.failure()
+    return this.#openFailure ?? this.#current.failure()
   }
 
   isDirectoryGone(): boolean {
@@ -64,12 +74,11 @@ export class ReopeningBackend implements Backend {
 
   #use(backend: Backend): void {
     this.#current = backend
-    this.isReopening = false
-    void backend.failed?.then((failure) => lackOfSpaceIn(failure) && this.#reopen(backend))
+    this.#openFailure = undefined
+    void backend.failed?.then(() => (this.isReopening ? this.#reopen(backend) : undefined))
   }
 
   async #reopen(failed: Backend): Promise<void> {
-    this.isReopening = true
     await failed.stop().catch(() => {})
     while (this.#current === failed && this.isReopening && !this.#isStopped) {
       this.#attempt = this.#tryOpen()
@@ -80,11 +89,11 @@ export class ReopeningBackend implements Backend {
 
   async #tryOpen(): Promise<void> {
     try {
-      this.#use(await this.#open())
+      const backend = await this.#open()
+      if (lackOfSpaceIn(this.#current.failure()) === undefined) this.#reopensAfterDamage++
+      this.#use(backend)
     } catch (error) {
-      if (lackOfSpaceIn(error) !== undefined) return
-      this.#finalFailure = error as Error
-      this.isReopening = false
+      this.#openFailure = error as Error
     }
   }
 }

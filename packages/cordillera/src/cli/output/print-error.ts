@@ -1,20 +1,23 @@
 import { CordilleraError } from '@cordillera/base'
 import { logWriterTo, messageOf } from '@cordillera/runtime'
 
-export function printError(error: unknown): void {
-  logWriterTo(2).write(`cordillera: ${errorLine(error)}\n`)
+/** Prints the last line of a server. The advice for a client, to use another node, does not fit. */
+export function printError(error: unknown, remedy?: string): void {
+  logWriterTo(2).write(`cordillera: ${errorLine(error, () => remedy)}\n`)
 }
 
-export function errorLine(error: unknown): string {
+/** An error brings its own advice in `details.remedy`, or gets that of `remedyOf`. */
+export function errorLine(error: unknown, remedyOf = clientRemedy): string {
   const isKnown = error instanceof CordilleraError
-  const text = isKnown ? `${error.code}: ${error.message}${remedy(error)}` : `INTERNAL: ${messageOf(error)}`
-  return text.replaceAll(/\s*\n\s*/g, ' ')
+  const own = isKnown ? error.details?.remedy : undefined
+  const remedy = typeof own === 'string' ? own : remedyOf(error)
+  const text = isKnown ? `${error.code}: ${error.message}` : `INTERNAL: ${messageOf(error)}`
+  return (remedy === undefined ? text : `${text} (${remedy})`).replaceAll(/\s*\n\s*/g, ' ')
 }
 
-/** Advice for the command line. An error brings its own in `details.remedy`, or gets its code's. */
-function remedy(error: CordilleraError): string {
-  if (typeof error.details?.remedy === 'string') return ` (${error.details.remedy})`
-  if (error.code === 'OUTCOME_UNKNOWN') return ' (it may have taken effect, or may still do so)'
-  if (error.retry === 'same-node') return ' (try again in a moment)'
-  return error.retry === 'other-node' ? ' (try again, or use another node with --endpoint)' : ''
+function clientRemedy(error: unknown): string | undefined {
+  if (!(error instanceof CordilleraError)) return undefined
+  if (error.code === 'OUTCOME_UNKNOWN') return 'it may have taken effect, or may still do so'
+  if (error.retry === 'same-node') return 'try again in a moment'
+  return error.retry === 'other-node' ? 'try again, or use another node with --endpoint' : undefined
 }

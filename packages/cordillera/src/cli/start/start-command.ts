@@ -1,4 +1,4 @@
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, hasCode } from '@cordillera/base'
 import {
   createPinoLogger,
   LastExitFile,
@@ -32,7 +32,8 @@ export async function runStart(config: StartConfig, supervisor?: SupervisorLink)
   function fail(event: string, error: unknown): never {
     lastExit.onExit(event, error)
     logger.error(event, { error })
-    printError(error instanceof CordilleraError ? error : String(error))
+    const remedy = hasCode(error, 'STATE_DAMAGED') ? 'start the node again, which repairs what it can' : undefined
+    printError(error instanceof CordilleraError ? error : String(error), remedy)
     process.exit(1)
   }
 
