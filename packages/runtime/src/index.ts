@@ -9,7 +9,7 @@ export {
   MEMORY_MIB_MIN,
   serverCacheSizes,
 } from './config/cache-sizes.js'
-export { decodeText, decodeTextStream } from './config/decode-text.js'
+export { decodeTextStream } from './config/decode-text.js'
 export { type DiskPlan, planDisk, UNLIMITED_DISK } from './config/disk-plan.js'
 export type { LogLevel } from './config/log-level.js'
 export { type MemoryPlan, planMemory } from './config/memory-plan.js'
@@ -31,6 +31,7 @@ export {
   type SettingTable,
   type SettingValues,
 } from './config/settings.js'
+export { readSettingsFile } from './config/settings-file.js'
 export { type StartConfig, startConfigOf } from './config/start-config.js'
 export { refuseStrayCharacters } from './config/stray-characters.js'
 export { readToken, TokenFile } from './config/token-file.js'

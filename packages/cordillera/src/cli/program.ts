@@ -1,14 +1,13 @@
-import { readFileSync } from 'node:fs'
 import { loadLazily } from '@cordillera/base'
 import {
   CONFIG_SETTING,
   clientSettings,
-  decodeText,
   demoSettings,
   flagOf,
   importSettings,
   invalidConfig,
   messageOf,
+  readSettingsFile,
   readVariable,
   resolveSettings,
   type SettingTable,
@@ -160,7 +159,7 @@ function readSettings<Table extends SettingTable>(
 function readConfigFile(path: string): Record<string, unknown> {
   let parsed: unknown
   try {
-    parsed = JSON.parse(decodeText(readFileSync(path)))
+    parsed = JSON.parse(readSettingsFile(path))
   } catch (cause) {
     throw invalidConfig(`cannot read the configuration file ${path}: ${messageOf(cause)}`, cause)
   }

@@ -1,9 +1,8 @@
-import { readFileSync } from 'node:fs'
-import { hasCode } from '@cordillera/base'
+import { CordilleraError } from '@cordillera/base'
 import { TOKEN_PATTERN } from '@cordillera/ranges'
 import type { ClientToken } from '@cordillera/rpc'
 import { invalidConfig, messageOf } from '../errors.js'
-import { decodeText } from './decode-text.js'
+import { readSettingsFile } from './settings-file.js'
 
 /** A token lives in a file, so that it never shows in a process list and can be replaced. */
 export class TokenFile implements ClientToken {
@@ -32,9 +31,9 @@ export function readToken(path: string): string {
   if (TOKEN_PATTERN.test(path)) throw invalidConfig('pass the path of a file that holds the token, not the token')
   let text: string
   try {
-    text = decodeText(readFileSync(path)).trim()
+    text = readSettingsFile(path).trim()
   } catch (cause) {
-    const reason = hasCode(cause, 'BAD_ENCODING') ? messageOf(cause) : (cause as NodeJS.ErrnoException).code
+    const reason = cause instanceof CordilleraError ? messageOf(cause) : (cause as NodeJS.ErrnoException).code
     throw invalidConfig(`cannot read the token file ${path}: ${reason}`, cause)
   }
   if (/^[!-~]{1,256}$/.test(text)) return text

@@ -1,4 +1,3 @@
-import { readFile } from 'node:fs/promises'
 import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from 'node:http2'
 import { isIP } from 'node:net'
 import { unescape as percentDecode } from 'node:querystring'
@@ -6,7 +5,7 @@ import { connect as connectTls, createSecureContext } from 'node:tls'
 import type { CallEtcd } from '@cordillera/backup'
 import { CordilleraError } from '@cordillera/base'
 import { decode, EtcdError, encodeFrame, GrpcFrameReader, METHODS, type Method, Status } from '@cordillera/etcd'
-import { decodeText, invalidConfig, messageOf } from '@cordillera/runtime'
+import { invalidConfig, messageOf, readSettingsFile } from '@cordillera/runtime'
 
 /** The flags of `etcd import` that describe its source. All but `user` name files. */
 export type EtcdAccess = Partial<Record<'cacert' | 'cert' | 'key' | 'user' | 'passwordFile', string>>
@@ -92,9 +91,9 @@ async function secureContextOf(scheme: string | undefined, { cacert, cert, key }
 
 async function readGiven(path: string | undefined): Promise<string | undefined> {
   if (path === undefined) return undefined
-  return readFile(path)
-    .then(decodeText)
-    .catch((cause) => Promise.reject(invalidConfig(`cannot read ${path}: ${messageOf(cause)}`, cause)))
+  return Promise.try(readSettingsFile, path).catch((cause) =>
+    Promise.reject(invalidConfig(`cannot read ${path}: ${messageOf(cause)}`, cause)),
+  )
 }
 
 function toCoded(cause: unknown, address: string): CordilleraError {
