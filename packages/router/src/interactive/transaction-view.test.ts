@@ -270,3 +270,12 @@ describe('an addition', () => {
     expect(view.end()!.mutations[0]).toEqual({ kind: 'put', key: 'c', value: Buffer.from('2') })
   })
 })
+
+it('a large transaction copies its small values into shared buffers', () => {
+  const { view } = new TransactionFixture([])
+  const reused = new Uint8Array(1)
+  for (let i = 0; i < 3_000; i++) view.write(`k${i}`, reused.fill(i))
+  const values = view.end()!.mutations.flatMap((mutation) => (mutation.kind === 'put' ? [mutation.value] : []))
+  expect(values.map(([byte]) => byte)).toEqual(Array.from({ length: 3_000 }, (_, i) => i % 256))
+  expect(values[2_000]!.buffer).toBe(values[2_999]!.buffer)
+})

@@ -1,4 +1,4 @@
-import { assert, badRequest, type Cancellation, type Key, unpooledCopy, type Version } from '@cordillera/base'
+import { assert, badRequest, type Cancellation, type Key, Slab, unpooledCopy, type Version } from '@cordillera/base'
 import {
   addToCounter,
   COUNTER_BYTES_MAX,
@@ -55,6 +55,10 @@ export type BufferedChange = Uint8Array | number | undefined
 /** Takes the place and the room of a sum that is not known yet. */
 const UNKNOWN_SUM = new Uint8Array(COUNTER_BYTES_MAX)
 
+/** After this many keys, small values share buffers, because a buffer each would double the memory. */
+const OWN_BUFFERS_MAX = 1_024
+const SHARED_VALUE_BYTES_MAX = 64
+
 type ViewPlan = Omit<ScanPlan, 'at'>
 
 /** Lets the caller of a single read abort it. */
@@ -81,6 +85,7 @@ export class TransactionView {
   readonly #reads = new ReadSet()
   readonly #buffer = new TransactionWriteBuffer()
   #counter: BufferedKeyCounter | undefined
+  #slab: Slab | undefined
   #hasAdded = false
   #hasEnded = false
   #bytes = 0
@@ -158,7 +163,7 @@ export class TransactionView {
     if (refusal !== undefined) throw refusal
     for (const [key, written] of changes) {
       const isShared = written !== undefined && written.by === undefined
-      this.#buffer.set(key, isShared ? { ...written, value: unpooledCopy(written.value) } : written)
+      this.#buffer.set(key, isShared ? { ...written, value: this.#copyOf(key, written.value) } : written)
     }
     this.#bytes = bytes
   }
@@ -180,6 +185,14 @@ export class TransactionView {
       else mutations.push({ kind: 'put', key, value: written.value, ...guardedBy(lifetimeOf(written)) })
     }
     return { at: this.at, mutations, reads: this.#deps.isolation === 'serializable' ? this.#reads.spans : [] }
+  }
+
+  /** Only a key's first value goes into the slab, so that overwritten ones cannot pile up there. */
+  #copyOf(key: Key, value: Uint8Array): Uint8Array {
+    const isShared = this.#buffer.writes.size >= OWN_BUFFERS_MAX && value.length <= SHARED_VALUE_BYTES_MAX
+    if (!isShared || this.#buffer.has(key)) return unpooledCopy(value)
+    this.#slab ??= new Slab()
+    return this.#slab.copy(value)
   }
 
   /** A time to live counts from the commit. Until then, reads see it counted from the snapshot. */
