@@ -77,9 +77,8 @@ export interface KeyValueMethods<KDefault, VDefault> extends TypedLevel<KDefault
   /**
    * Adds the integer `by` (default 1) to a counter, and returns the sum. An absent key counts as 0.
    * The call takes effect once, and never conflicts with another. A counter is stored as decimal
-   * text, whatever the value encoding, and lies strictly between -2^52 and 2^52. Otherwise this
-   * fails with `NOT_AN_INTEGER`. The encoding `'msgpack'` would misread that text, so with it the
-   * call fails with `BAD_REQUEST`.
+   * text, and lies strictly between -2^52 and 2^52. Otherwise this fails with `NOT_AN_INTEGER`. It
+   * fails with `BAD_REQUEST` unless the value encoding reads that text back, as `'json'` does.
    *
    * It runs no hooks and emits no `write` event. Inside a transaction it does both, like an
    * `AddOperation` of a batch, and it resolves to undefined because it reads nothing.
@@ -124,7 +123,7 @@ export interface KeyValueMethods<KDefault, VDefault> extends TypedLevel<KDefault
   /**
    * Counts the keys that `keys` would return, at one snapshot. The nodes count them, so the keys do
    * not travel, but the time still grows with their number. In a cluster, the call goes on as long
-   * as it makes progress. A bound or `prefix` that is `undefined` fails with `BAD_REQUEST`.
+   * as it makes progress.
    *
    * In a transaction, the count includes the transaction's own writes, and is a read of the span.
    */

@@ -184,7 +184,9 @@ describe('bytes', () => {
   })
 
   it('are not required for a bound that is undefined', async () => {
-    const db = await opened({ keyEncoding: 'json' })
+    const db = await opened({
+      keyEncoding: { name: 'mine', format: 'utf8', encode: JSON.stringify, decode: JSON.parse },
+    })
     await db.put(1, 'v')
     expect(await db.iterator({ gte: undefined, lt: undefined }).all()).toEqual([[1, 'v']])
   })

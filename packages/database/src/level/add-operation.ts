@@ -5,8 +5,8 @@ import { badRequest } from '@cordillera/base'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
 import { checkIncrement } from '../options/write-options.js'
 import { currentMeter, withMeter } from './batch-meter.js'
+import { checkCounterEncoding } from './counter-encoding.js'
 import type { Encodings } from './formats.js'
-import { refuseMsgpackCounter } from './own-encodings.js'
 
 const IS_CARRIER = Symbol('carries an add')
 
@@ -26,11 +26,11 @@ export function isCarrier(operation: object): boolean {
 
 /**
  * Returns the carrier of an `add` to a key of `level`. Throws `BAD_REQUEST` for an invalid `by`, or
- * if the counter would be read with `msgpack`. `ofBatch` holds the options of the batch.
+ * if the value encoding cannot read a counter. `ofBatch` holds the options of the batch.
  */
 export function carrierOf<Add extends Operation>(level: Encodings, add: Add, ofBatch?: Operation): Add {
   checkIncrement(add.by)
-  refuseMsgpackCounter(level.valueEncoding(add.valueEncoding ?? ofBatch?.valueEncoding))
+  checkCounterEncoding(level.valueEncoding(add.valueEncoding ?? ofBatch?.valueEncoding))
   return makeCarrier({ [IS_CARRIER]: true, type: 'put', value: '', valueEncoding: 'utf8', ...add })
 }
 

@@ -58,6 +58,16 @@ it('refuses a batch while the database opens, before it is copied', async () => 
   await expect(refused).rejects.toEqual(TOO_LARGE)
 })
 
+it('refuses a value while the database opens, before it is copied', async () => {
+  const { db } = fakeDatabase()
+  const rows = Array(100_000).fill(TEXT)
+  const refused = db.put<string, unknown>('a', rows, {
+    valueEncoding: { ...valueEncoding, encode: () => encode('').repeat(2) },
+  })
+  expect([db.status, encode.mock.calls.length]).toEqual(['opening', 1])
+  await expect(refused).rejects.toEqual(coded('VALUE_TOO_LARGE'))
+})
+
 it('a hook may shrink a huge value, also while the database opens', async () => {
   const { db } = fakeDatabase()
   db.hooks.prewrite.add((operation) => Object.assign(operation, { value: 'small' }))

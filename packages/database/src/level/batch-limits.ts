@@ -4,6 +4,7 @@ import { KEY_BYTES_MAX } from '@cordillera/ranges'
 import { AbstractChainedBatch } from 'abstract-level'
 import { BatchMeter, withMeter } from './batch-meter.js'
 import { type Encodings, keyOf, requireKey } from './formats.js'
+import { refuseOversized } from './oversized-data.js'
 
 /** The members of an operation, or of the options of a call, that this file acts on. */
 interface Members {
@@ -65,7 +66,8 @@ function encode(level: Encodings, operation: Members, options: Members | undefin
   const given = (name: keyof Members): unknown => (name in operation ? operation : options)?.[name]
   const target = (given('sublevel') ?? level) as Encodings
   target.keyEncoding(given('keyEncoding')).encode(operation.key)
-  if (operation.type === 'put') target.valueEncoding(given('valueEncoding')).encode(operation.value)
+  if (operation.type === 'put')
+    refuseOversized(target.valueEncoding(given('valueEncoding')).encode(operation.value).length)
 }
 
 function isAboutSize(error: unknown): boolean {

@@ -17,7 +17,6 @@ const { value } = fc.letrec((tie) => ({
       maxDepth: 1,
       withBoxedValues: true,
       withDate: true,
-      withMap: true,
       withNullPrototype: true,
       withSparseArray: true,
       withBigInt: false,
@@ -33,7 +32,10 @@ const { value } = fc.letrec((tie) => ({
     ),
     fc.array(tie('value'), { maxLength: 3 }),
     fc.dictionary(fc.constantFrom('a', '2', '1', '__proto__', 'toJSON', 'length'), tie('value'), { maxKeys: 3 }),
-    tie('value').map((result) => ({ toJSON: () => result })),
+    tie('value')
+      // JSON does not convert the result of a `toJSON` again, so it would lose these.
+      .filter((result) => !(result instanceof Date || result instanceof URL))
+      .map((result) => ({ toJSON: () => result })),
     tie('value').map((result) => ({ toJSON: (name: string) => [name, result] })),
   ),
 }))
@@ -49,4 +51,33 @@ it('takes 2,000 levels of nesting, and refuses more', () => {
   const deep = Array.from({ length: 1_000 }).reduce((inner) => [{ inner }], 0)
   expect(JSON.stringify(prepareJson(deep))).toBe(JSON.stringify(deep))
   expect(() => prepareJson([deep])).toThrow('levels of nesting')
+})
+
+it.each([
+  new Set([1]),
+  new Map([[1, 2]]),
+  Object.assign(new Map([[1, 2]]), { name: 'a' }),
+  new WeakMap(),
+  new ArrayBuffer(1),
+  new DataView(new ArrayBuffer(1)),
+  /a/,
+  [1].values(),
+  new URLSearchParams('a=1'),
+  new Blob(['a']),
+])('refuses %o, whose contents JSON would drop', (member) => {
+  expect(() => prepareJson({ member })).toThrow(/json would lose the contents of the .* in "member"; convert it/)
+  expect(() => prepareJson([{ toJSON: () => member }])).toThrow('json would lose')
+})
+
+it('takes a class with a type name, and a Set with a toJSON', () => {
+  class Named extends Point {
+    readonly [Symbol.toStringTag] = 'Named'
+  }
+  const tags = Object.assign(new Set([1]), { toJSON: () => [1] })
+  expect(JSON.stringify(prepareJson([new Named(), tags]))).toBe('[{"x":1},[1]]')
+})
+
+it('refuses a long typed array without listing its members', () => {
+  const vector = Object.defineProperty(new Float32Array(2e6), 'note', { enumerable: true, get: expect.unreachable })
+  expect(() => prepareJson({ vector })).toThrow('can have at most')
 })

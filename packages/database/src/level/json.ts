@@ -1,7 +1,7 @@
 import { types } from 'node:util'
 import { badRequest } from '@cordillera/base'
 import { AbstractLevel } from 'abstract-level'
-import { refusePromise } from './lossy-input.js'
+import { refusePromise, typeOf } from './lossy-input.js'
 import { refuseOversized } from './oversized-data.js'
 
 /** Level's encoding `json`. An application's own may have that name too, and keep more than JSON does. */
@@ -11,6 +11,20 @@ export const LEVEL_JSON: object = new AbstractLevel({ encodings: { utf8: true } 
 const isOwn = Object.prototype.hasOwnProperty
 /** The levels of nesting that a value may have. More could overflow the stack. */
 const DEPTH_MAX = 2_000
+/** JSON writes a typed array as an object. From this index on, a member is at least `"100000":0,`. */
+const LONG_INDEX = 100_000
+const LONG_MEMBER_BYTES = 11
+/** An error shows at most this much of a member's name. */
+const SHOWN_NAME_CHARS_MAX = 100
+
+/** The advice for the types that `msgpack` or `buffer` would keep. JSON drops their contents. */
+const ADVICE = new Map([
+  ['Map', 'convert it with Object.fromEntries(), or choose the valueEncoding "msgpack"'],
+  ['Set', 'convert it to an array, or choose the valueEncoding "msgpack"'],
+  ...['ArrayBuffer', 'SharedArrayBuffer', 'DataView'].map(
+    (type) => [type, 'convert it to base64, or to a Buffer in the valueEncoding "msgpack"'] as const,
+  ),
+])
 
 /** The state of a pass over one value. */
 interface Walk {
@@ -21,8 +35,9 @@ interface Walk {
 
 /**
  * Returns a copy of `value` with the same JSON text. Throws `VALUE_TOO_LARGE` before that text can
- * fill the memory. Throws `BAD_REQUEST` for a cycle, for deep nesting, and for a promise, which would
- * become `{}`. The copy holds the result of each getter and `toJSON`, so that they run only once.
+ * fill the memory. Throws `BAD_REQUEST` for a cycle, for deep nesting, and for an object such as a
+ * promise or a `Set`, which would become `{}`. The copy holds the result of each getter and `toJSON`,
+ * so that they run only once.
  */
 export function prepareJson(value: unknown): unknown {
   return prepare(value, '', { ancestors: [], bytesMin: 0 })
@@ -41,7 +56,7 @@ function prepare(member: unknown, name: string | number, walk: Walk): unknown {
   if (ancestors.includes(value)) throw badRequest('json cannot store a circular structure; remove the cycle')
   if (ancestors.length === DEPTH_MAX) throw badRequest(`json cannot store more than ${DEPTH_MAX} levels of nesting`)
   ancestors.push(value)
-  const copy = Array.isArray(value) ? prepareArray(value, walk) : prepareObject(value, walk)
+  const copy = Array.isArray(value) ? prepareArray(value, walk) : prepareObject(value, name, walk)
   ancestors.pop()
   return copy
 }
@@ -55,10 +70,11 @@ function prepareArray(array: unknown[], walk: Walk): unknown[] {
   return copy
 }
 
-function prepareObject(object: object, walk: Walk): object {
+function prepareObject(object: object, place: string | number, walk: Walk): object {
   const isPlain = Object.getPrototypeOf(object) === Object.prototype
   if (!isPlain && (types.isBoxedPrimitive(object) || JSON.isRawJSON(object))) return object
   refusePromise(object, 'json')
+  if (!isPlain) checkInstance(object, place, walk)
   count(walk, 1)
   const copy: Record<string, unknown> = { ...object }
   for (const name in copy) {
@@ -72,6 +88,23 @@ function prepareObject(object: object, walk: Walk): object {
   // JSON leaves it out, and does not convert the result of a `toJSON` again.
   if (typeof copy.toJSON === 'function') copy.toJSON = undefined
   return copy
+}
+
+/** Refuses an object whose contents JSON cannot see, and a typed array whose copy would be huge. */
+function checkInstance(object: object, place: string | number, walk: Walk): void {
+  const type = typeOf(object)
+  if (type === 'Object' || type === 'Error') return
+  if (types.isTypedArray(object)) {
+    refuseOversized(walk.bytesMin + (object.length - LONG_INDEX) * LONG_MEMBER_BYTES)
+    return
+  }
+  // An application's class may have a type name too, and keep its data in ordinary fields.
+  if (!ADVICE.has(type) && Object.keys(object).length > 0) return
+  const where =
+    typeof place === 'string' && place !== '' ? ` in ${JSON.stringify(place.slice(0, SHOWN_NAME_CHARS_MAX))}` : ''
+  throw badRequest(
+    `json would lose the contents of the ${type}${where}; ${ADVICE.get(type) ?? 'convert it to plain data'}`,
+  )
 }
 
 function count(walk: Walk, bytes: number): void {

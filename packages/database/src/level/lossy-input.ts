@@ -12,6 +12,11 @@ export function refusePromise(data: unknown, encoding: string): void {
     throw badRequest(`the encoding "${encoding}" cannot store a promise; await it first`)
 }
 
+/** Returns a name such as `Map`. Unlike `instanceof`, this also works with the classes of Jest's tests. */
+export function typeOf(value: object): string {
+  return Object.prototype.toString.call(value).slice('[object '.length, -1)
+}
+
 /**
  * Returns `String(data)`. Throws `BAD_REQUEST` if that would lose the data, so that different keys
  * would become one. Numbers, objects with a text such as a `URL`, and arrays of those pass.

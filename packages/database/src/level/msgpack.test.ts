@@ -218,3 +218,15 @@ it("is not disturbed by the application's extensions, or by another copy of the 
   for (const codec of [MSGPACK, other, MSGPACK])
     expect(codec.decode(codec.encode(value))).toStrictEqual(new Map([[1, { x: 1 }]]))
 })
+
+it('refuses the values of Temporal, unless a subclass converts them', () => {
+  const { Instant, PlainDate, Duration } = Reflect.get(globalThis, 'Temporal')
+  for (const at of [new Instant(0n), new PlainDate(2026, 1, 2), new Duration(1)])
+    expect(() => encode({ at })).toThrow(/cannot store a Temporal\.\w+ at value\.at; store its toString/)
+  class Birthday extends PlainDate {
+    toJSON() {
+      return 'soon'
+    }
+  }
+  expect(copyOf(Reflect.construct(Birthday, [2026, 1, 2]))).toBe('soon')
+})

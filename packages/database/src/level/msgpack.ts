@@ -9,6 +9,7 @@ import {
   unpooledCopy,
 } from '@cordillera/base'
 import { addExtension, Packr } from 'msgpackr/index-no-eval'
+import { typeOf } from './lossy-input.js'
 import { refuseOversized } from './oversized-data.js'
 
 /**
@@ -100,17 +101,19 @@ function count(walk: Walk, bytes: number): void {
   refuseOversized(walk.bytesMin)
 }
 
-/** The `toJSON` of a type that we keep, be it built in or a polyfill, would lose that type. */
+/** The `toJSON` of Temporal or of a type that we keep, be it built in or a polyfill, would lose that type. */
 function hasCustomToJSON(value: object): value is Convertible {
   if (!('toJSON' in value) || typeof value.toJSON !== 'function') return false
-  if (!KEPT_CLASSES.has(typeOf(value))) return true
+  const type = typeOf(value)
+  if (!KEPT_CLASSES.has(type) && !isTemporal(type)) return true
   let owner: object | null = value
   while (owner !== null && !Object.hasOwn(owner, 'toJSON')) owner = Object.getPrototypeOf(owner)
-  return owner === null || owner === value || !KEPT_CLASSES.has(owner.constructor.name)
+  if (owner === null || owner === value) return true
+  return isTemporal(type) ? !Object.hasOwn(owner, Symbol.toStringTag) : !KEPT_CLASSES.has(owner.constructor.name)
 }
 
-function typeOf(value: object): string {
-  return Object.prototype.toString.call(value).slice('[object '.length, -1)
+function isTemporal(type: string): boolean {
+  return type.startsWith('Temporal.')
 }
 
 function prepareObject(value: object, walk: Walk, depth: number): unknown {
@@ -144,6 +147,7 @@ function prepareObject(value: object, walk: Walk, depth: number): unknown {
     if (new Map(entries).size < entries.length) throw cannotStore('two keys that would become the same', path)
     return new MsgpackMap(entries)
   }
+  if (isTemporal(type)) throw cannotStore(`a ${type}`, path, `store its toString(), and read that with ${type}.from()`)
   if (type !== 'Object') throw cannotStore(`an object of type ${type}`, path)
   const copy: Record<string, unknown> = {}
   for (const [name, member] of Object.entries(value)) {
@@ -166,12 +170,12 @@ function packableDate(timeMs: number, path: Path): object {
   return date
 }
 
-function cannotStore(what: string, path: Path): Error {
+function cannotStore(what: string, path: Path, advice = 'remove it, or convert it'): Error {
   const steps = path
     .slice(0, SHOWN_STEPS_MAX)
     .map((step) => (/^[a-z_$][\w$]*$/i.test(String(step)) ? `.${step}` : `[${JSON.stringify(step)}]`))
   const place = `value${steps.join('')}${path.length > SHOWN_STEPS_MAX ? '...' : ''}`
-  return badRequest(`msgpack cannot store ${what} at ${place}; remove it, or convert it`)
+  return badRequest(`msgpack cannot store ${what} at ${place}; ${advice}`)
 }
 
 /** Copies binary data, so that a value shares no memory with the stored bytes. */

@@ -9,12 +9,18 @@ import { currentMeter, withMeter } from './batch-meter.js'
 import type { Encoding, Formatted } from './formats.js'
 import { LEVEL_JSON, prepareJson } from './json.js'
 import { refuseDroppedDigits, refusePromise, textOf } from './lossy-input.js'
+import { MSGPACK } from './msgpack.js'
 import { refuseOversized } from './oversized-data.js'
+import { TUPLE } from './tuple.js'
 
 type Bytes = ArrayBufferView | ArrayBufferLike
 
 /** The levels of an argument that are copied. More could overflow the stack. */
 const COPY_DEPTH_MAX = 256
+/** Roughly the memory that the copy of one member takes. */
+const MEMBER_BYTES = 256
+/** The members that are copied without a check of the argument's size. */
+const UNCHECKED_MEMBERS_MAX = 50_000
 
 /** Level's encodings that take a `Buffer` as it is, but most other data as its `String()`. */
 const TAKE_BUFFERS = ['utf8', 'buffer', 'view', 'hex', 'base64']
@@ -28,6 +34,13 @@ const strictEncodings = new WeakMap<Encoding, Encoding>()
  */
 export function strictEncoding<T>(encoding: Encoding<T>): Encoding<T> {
   return (strictEncodings.get(encoding) ?? createStrict(encoding)) as Encoding<T>
+}
+
+/** False for an application's own encoding. `encoding` must be a result of {@link strictEncoding}. */
+export function isBuiltIn(encoding: Encoding): boolean {
+  const { name } = encoding
+  if (TAKE_BUFFERS.includes(name) || name === MSGPACK.name || name === TUPLE.name) return true
+  return encoding === strictEncodings.get(LEVEL_JSON as Encoding)
 }
 
 /**
@@ -45,9 +58,7 @@ function createStrict(encoding: Encoding): Encoding {
     const text = typeof data === 'string' ? data : textOf(data, name)
     refuseFarOversized(text)
     const encoded = encoding.encode(text)
-    // Level takes `undefined` and `null` as bounds.
-    if ((name === 'hex' || name === 'base64') && data !== undefined && data !== null)
-      refuseDroppedDigits(text, encoded.length, name)
+    if (name === 'hex' || name === 'base64') refuseDroppedDigits(text, encoded.length, name)
     return encoded
   }
   const encodeAnything = (data: unknown): Formatted => {
@@ -58,7 +69,7 @@ function createStrict(encoding: Encoding): Encoding {
   const encode = (data: unknown): Formatted | undefined => {
     const meter = currentMeter()
     const encoded = meter === undefined ? encodeChecked(data) : withMeter(undefined, encodeChecked, data)
-    // Level also encodes a bound that is undefined. It then stays unset, for example in JSON.
+    // An application's own encoding may leave a bound unset.
     if (data === undefined && encoded === undefined) return undefined
     const own = toOwnBytes(encoded, encoding)
     // A single value that is too large must not be called a large batch.
@@ -107,21 +118,46 @@ function toOwnBytes(encoded: unknown, encoding: Encoding): Formatted {
 /**
  * `abstract-level` defers a call while its level opens, and encodes the arguments only then. This
  * copies an argument, and keeps its classes for the encoding and the hooks. Only instances of the
- * application's own classes, and constants, stay as they are.
+ * application's own classes, and constants, stay as they are. Before the copy becomes large, this
+ * calls `checkSize` once.
  */
-export function copyIfDeferred<T>(level: { readonly status: string }, data: T): T {
-  return level.status === 'opening' ? (copyOf(data, new Map()) as T) : data
+export function copyIfDeferred<T>(level: { readonly status: string }, data: T, checkSize?: () => void): T {
+  return level.status === 'opening' ? (copyOf(data, { copies: new Map(), members: 0, checkSize }) as T) : data
 }
 
-/** `copies` keeps a cycle a cycle, for the encoding to refuse. */
-function copyOf(data: unknown, copies: Map<object, object>, depth = 0): unknown {
+/** The state of a pass over one argument. */
+interface Walk {
+  /** Keeps a cycle a cycle, for the encoding to refuse. */
+  readonly copies: Map<object, object>
+  members: number
+  checkSize: (() => void) | undefined
+}
+
+function count(walk: Walk, members: number): void {
+  walk.members += members
+  if (walk.members <= UNCHECKED_MEMBERS_MAX) return
+  walk.checkSize?.()
+  walk.checkSize = undefined
+}
+
+function copyOf(data: unknown, walk: Walk, depth = 0): unknown {
   if (typeof data !== 'object' || data === null || types.isProxy(data) || depth > COPY_DEPTH_MAX) return data
-  if (isBytes(data)) return isOfSubclass(data) ? data : copyOfBytes(data)
+  if (isBytes(data)) {
+    if (isOfSubclass(data)) return data
+    count(walk, bufferOf(data).length / MEMBER_BYTES)
+    return copyOfBytes(data)
+  }
+  const { copies } = walk
   if (copies.has(data)) return copies.get(data)
   const copy = emptyLike(data)
   if (copy === undefined) return data
   copies.set(data, copy)
-  const inner = (member: unknown): unknown => copyOf(member, copies, depth + 1)
+  const inner = (member: unknown): unknown => {
+    count(walk, 1)
+    return copyOf(member, walk, depth + 1)
+  }
+  // The list of a long array's names is large too.
+  if (Array.isArray(data)) count(walk, data.length)
   if (copy instanceof Map) for (const [key, value] of data as typeof copy) copy.set(inner(key), inner(value))
   if (copy instanceof Set) for (const member of data as typeof copy) copy.add(inner(member))
   // A copy would lose what marks a constant, such as a sentinel or the result of `JSON.rawJSON`.

@@ -1,15 +1,8 @@
-import { badRequest } from '@cordillera/base'
 import { MSGPACK } from './msgpack.js'
 import { TUPLE } from './tuple.js'
 
 /** The encodings that Cordillera adds to those of Level, by name. */
 const OWN = new Map<unknown, object>(Object.entries({ msgpack: MSGPACK, tuple: TUPLE }))
-
-/** A counter is decimal text, which `msgpack` would misread. */
-export function refuseMsgpackCounter({ commonName }: { readonly commonName: string }): void {
-  if (commonName !== MSGPACK.name) return
-  throw badRequest('msgpack cannot read a counter; call add() on a sublevel with the encoding json')
-}
 
 /** Replaces their names in the options of a constructor, because `abstract-level` lacks them. */
 export function withOwnEncodings<Options extends object | undefined>(options: Options): Options {

@@ -283,3 +283,16 @@ it('calls accept the hints of classic-level', async () => {
   expect(await db.get('a', { fillCache: false })).toBe('a')
   expect(await db.keys({ fillCache: false, highWaterMarkBytes: 1 }).all()).toEqual(['a'])
 })
+
+it.each(['transaction', 'tx', 'session', 'lifetime'])('%s: null means none', async (name) => {
+  const none: object = { [name]: null }
+  await db.put('a', 'a', none)
+  await db.sublevel('s').batch([{ type: 'del', key: 'a', ...none }], none)
+  expect([await db.get('a', none), await db.keys(none).all(), await db.count(none)]).toEqual(['a', ['a'], 1])
+})
+
+it('null is no condition, and selects no keys', async () => {
+  await expect(db.put('a', 'a', { etag: null } as object)).rejects.toEqual(coded('BAD_REQUEST', 'ifVersion'))
+  await expect(db.clear({ namespace: null } as object)).rejects.toEqual(coded('BAD_REQUEST', 'namespace'))
+  expect(await db.get('a', { namespace: null } as object)).toBeUndefined()
+})

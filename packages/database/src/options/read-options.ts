@@ -47,7 +47,8 @@ type Starts<Parts extends readonly unknown[]> = Parts extends readonly [infer Fi
 
 /**
  * The bounds of iterators, watches and `clear`. With the encoding `'tuple'`, a bound may be just the
- * first parts of a key, which sort before all longer keys that start with them.
+ * first parts of a key, which sort before all longer keys that start with them. A bound that is
+ * `undefined` or `null` fails with `BAD_REQUEST`, but reads pass it to an encoding of your own.
  */
 export interface KeyBounds<K> {
   /** Only greater keys. With `'tuple'`, `gt: [a]` still includes `[a, b]`. */

@@ -3,9 +3,10 @@ import type { Snapshot, StartEndOptions } from 'classic-level'
 import type { Fixed } from '../level/call-types.js'
 import { type Encoding, encodePrefix, type Formatted } from '../level/formats.js'
 import type { Level } from '../level/guarded-level.js'
-import { BOUNDS, checkOnlyOptions, OPTIONS, requireValue } from './call-options.js'
+import { checkOnlyOptions, OPTIONS } from './call-options.js'
 import { ENCODED_PREFIX, type RangeBounds } from './key-span.js'
 import type { FirstParts, KeyBounds, KeyCallOptions, KeyPrefix, SublevelOf } from './read-options.js'
+import { BOUND_NAMES, checkBound, checkBounds } from './unset-bounds.js'
 
 /** A key, or the first parts of a compound key. */
 export type Bound<K> = Fixed<K | FirstParts<K>>
@@ -48,13 +49,13 @@ export function spanOptionsOf<K>(method: string, bounds: SpanArguments<K>): Give
   return options
 }
 
-/** Encodes the prefix together with `gt`, `gte`, `lt` and `lte`, and refuses any that is unset. */
+/** Encodes the prefix together with `gt`, `gte`, `lt` and `lte`. See {@link checkBounds}. */
 export function encodeBounds<K>(level: Level, options: CountOptions<K>): RangeBounds {
-  for (const name of BOUNDS) requireValue(name, options)
-  const { prefix, gt, gte, lt, lte, keyEncoding } = options
+  const checked = checkBounds(level, options)
+  const { prefix, keyEncoding } = checked
   const encoding = level.keyEncoding(keyEncoding)
-  const given = Object.entries({ gt, gte, lt, lte }).filter(([, key]) => key !== undefined)
-  const bounds = given.map(([name, key]) => [name, storedBound(level, encoding, key)])
+  const given = BOUND_NAMES.filter((name) => name in checked)
+  const bounds = given.map((name) => [name, storedBound(level, encoding, checked[name])])
   return { [ENCODED_PREFIX]: spanOfPrefix(level, encoding, prefix), ...Object.fromEntries(bounds) }
 }
 
@@ -62,6 +63,8 @@ export function encodeBounds<K>(level: Level, options: CountOptions<K>): RangeBo
 export function encodeSpan<K>(level: Level, bounds: SpanArguments<K>, options: GivenOptions<K>): RangeBounds {
   const encoding = level.keyEncoding(options?.keyEncoding)
   if (bounds.length === 1) return { [ENCODED_PREFIX]: spanOfPrefix(level, encoding, options?.prefix) }
+  checkBound('start', encoding, bounds[0])
+  checkBound('end', encoding, bounds[1])
   return { gte: storedBound(level, encoding, bounds[0]), lt: storedBound(level, encoding, bounds[1]) }
 }
 

@@ -1,10 +1,10 @@
 import type { Key } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import type { TransactionView } from '@cordillera/router'
+import { checkCounterEncoding } from '../level/counter-encoding.js'
 import { decodeError } from '../level/decode-errors.js'
 import { type Encodings, formatValue, keyOf, storedValueOf } from '../level/formats.js'
 import { hasFunctions } from '../level/guarded-level.js'
-import { refuseMsgpackCounter } from '../level/own-encodings.js'
 import { checkIncrement } from '../options/write-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { namingEntry } from '../store/entry-errors.js'
@@ -92,7 +92,7 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   add(key: unknown, by: unknown = 1, options?: object): Promise<void> {
     if (!this.#isPlain(options) || isAbsent(key)) return this.#forward('add', key, by, options)
     return this.#write(key, () => {
-      refuseMsgpackCounter(this.#deps.db.valueEncoding())
+      checkCounterEncoding(this.#deps.db.valueEncoding())
       return checkIncrement(by)
     })
   }

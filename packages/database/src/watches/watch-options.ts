@@ -16,6 +16,7 @@ import {
 } from '../level/formats.js'
 import { LevelError } from '../level/level-error.js'
 import { checkWholeNumber, type KeyBounds, type KeyPrefix, type SublevelOf } from '../options/read-options.js'
+import { BOUND_NAMES, checkBounds } from '../options/unset-bounds.js'
 
 type FromIterators = 'values' | 'signal' | 'keyEncoding' | 'valueEncoding'
 
@@ -72,7 +73,7 @@ export class WatchCodec<K, V> {
     this.#sublevelPrefix = boundOf('', level.prefix ?? '')
     this.#keys = level.keyEncoding(options.keyEncoding)
     this.#values = level.valueEncoding(options.valueEncoding)
-    const { start, end } = this.#spanOf(options)
+    const { start, end } = this.#spanOf(checkBounds(level, options))
     if (end !== null && start >= end)
       throw badRequest('the bounds select no keys; the lower one must be below the upper one')
     this.plan = {
@@ -125,8 +126,9 @@ export class WatchCodec<K, V> {
 
   #spanOf(options: Selection<K, V>): Span {
     const { prefix } = options
-    const [key, gt, gte, lt, lte] = (['key', 'gt', 'gte', 'lt', 'lte'] as const).map((name) =>
-      options[name] === undefined ? undefined : this.#encode(options[name] as K),
+    const key = options.key === undefined ? undefined : this.#encode(options.key)
+    const [gt, gte, lt, lte] = BOUND_NAMES.map((name) =>
+      name in options ? boundOf(this.#sublevelPrefix, this.#keys.encode(options[name] as K)) : undefined,
     )
     if (key !== undefined) {
       if ((prefix ?? gt ?? gte ?? lt ?? lte) === undefined) return { start: key, end: keyAfter(key) }

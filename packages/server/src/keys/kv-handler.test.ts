@@ -131,6 +131,7 @@ describe('bad input', () => {
     ['GET', '/v1/kv/a?timeoutMs=5&timeoutMs=6', 400, 'BAD_REQUEST'],
     ['POST', '/v1/kv/a', 400, 'BAD_REQUEST'],
     ['POST', '/v1/kv/a?add=1.5', 400, 'BAD_REQUEST'],
+    ['POST', '/v1/kv/a?add=-1&min=0', 400, 'BAD_REQUEST'],
     ['POST', '/v1/kv/a?add=1&touch=5', 400, 'BAD_REQUEST'],
     ['POST', '/v1/kv/a?touch=5&ttlMs=5', 400, 'BAD_REQUEST'],
     ['POST', '/v1/kv/a?touch=5', 404, 'KEY_NOT_FOUND'],
