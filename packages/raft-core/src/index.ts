@@ -11,7 +11,6 @@ export {
   isConfChange,
   matchesHeader,
   sealEntry,
-  withHeaderRoom,
 } from './entry.js'
 export type { LogReader } from './log-reader.js'
 export { MemoryLog } from './memory-log.js'
