@@ -84,6 +84,28 @@ export const roundTripMutants: readonly Mutant[] = [
     ...oracle,
   },
   {
+    name: 'new-oracle-skips-a-long-reserve',
+    find: 'waitMs <= SPAN_MS_MAX',
+    put: 'waitMs <= 10_000',
+    ...oracle,
+  },
+  {
+    name: 'paused-read-expires-early',
+    row: "rule: a read during the oracle's pause waits for the expiries that it would see",
+    file: 'packages/replicas/src/reads/replica-read-handler.ts',
+    find: 'pause.until(Math.min(expiry, pause.bound))',
+    put: 'expiry',
+    test: 'packages/cordillera/src/library/pause-after-crash',
+  },
+  {
+    name: 'pause-outlasts-its-bound',
+    row: "rule: reads use the oracle's stored bound only until its time has come",
+    file: 'packages/timestamps/src/timestamp-oracle.ts',
+    find: 'waiting.pause.now() >= waiting.pause.bound',
+    put: 'false',
+    test: oracle.test,
+  },
+  {
     name: 'timestamps-piggybacked-early',
     find: 'waitMsOf(state, count) > 0 ? 0 : this.#take',
     put: 'this.#take',

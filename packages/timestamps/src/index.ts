@@ -1,4 +1,5 @@
 export { answerTimestamps, type LeadershipCheck } from './answer-timestamps.js'
+export type { OraclePause } from './oracle-pause.js'
 export { decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
 export { NO_KEYS, type ReadSnapshotTracker, type SnapshotSource } from './read-snapshot-tracker.js'
 export { refreshSafePoint } from './refresh-safe-point.js'

@@ -303,6 +303,41 @@ describe('timestamps', () => {
     }
   })
 
+  it.each([
+    ['hours on a full disk', true, 0, 30_000],
+    ['stalls of 10 s', false, 10_000, 30_000],
+    ['stalls of 50 s', false, 50_000, 120_000],
+  ])('gain no time from a crash after %s', async (_, isDiskFull, stallMs, waitMs) => {
+    const { range, oracle } = timed()
+    range.isDiskFull = isDiskFull
+    range.isPrompt = isDiskFull
+    for (let i = 0; i < 4; i++) {
+      await range.pass(isDiskFull ? 3_600_000 : 0)
+      range.proposals.shift()?.end(true)
+      oracle.issue(requestFor(1))
+      await range.pass(stallMs)
+    }
+    range.proposals.shift()?.end(true)
+    // The crash comes just after a new bound is stored.
+    range.isPrompt = true
+    range.wallMs += waitMs
+    oracle.issue(requestFor(1))
+    const next = await succeed(range, oracle)
+    expect(next.waitedMs).toSatisfy((ms: number) => ms > 0.9 * waitMs && ms <= waitMs + 10)
+    expect(next.oracle.aheadMs()).toBeLessThan(1)
+  })
+
+  it('are issued once the wall clock has passed the bound, even if the timer is late', () => {
+    const { range, oracle } = timed()
+    oracle.close()
+    const successor = range.oracle()
+    successor.onLeading(range.leadership(2))
+    expect(successor.currentPause()?.bound).toBe(range.record.bound)
+    range.wallMs += 3_001
+    expect(successor.currentPause()).toBeUndefined()
+    expect(successor.issue(requestFor(1))).toBeDefined()
+  })
+
   it('gain no time if an oracle is replaced while it waits', async () => {
     const { range, oracle } = timed()
     oracle.close()
@@ -419,7 +454,7 @@ describe('timestamps', () => {
     await range.pass(syncMs)
     const successor = range.oracle()
     successor.onLeading(range.leadership(2))
-    expect(successor.isWaitingToStart).toBe(false)
+    expect(successor.currentPause()).toBeUndefined()
   })
 
   it('are reserved no further than usual after a transfer has refused many writes', async () => {
@@ -799,11 +834,12 @@ describe('on a full disk', () => {
     const aheadMs = () => range.record.bound / 1_000 - range.clock.wallMs()
     for (let elapsedMs = 0; elapsedMs < 24 * 3_600_000; elapsedMs += 20_000) {
       expect(oracle.issue(requestFor(1, 1, Number.MAX_SAFE_INTEGER, false))).toBeDefined()
-      expect(aheadMs()).toBeLessThanOrEqual(1 + Math.max(3_000, Math.min(elapsedMs / 10, 3_600_000)))
+      expect(aheadMs()).toBeLessThanOrEqual(1 + Math.max(3_000, Math.min(elapsedMs / 10, 30_000)))
       for (const untilMs = range.clock.now() + 20_000; range.clock.now() < untilMs;) range.clock.step()
     }
-    expect(range.proposed).toBeLessThan(100)
-    expect(aheadMs()).toBeGreaterThan(60_000)
+    expect(range.proposed).toBeLessThan(4_400)
+    oracle.issue(requestFor(1))
+    expect(aheadMs()).toBeGreaterThan(3_001)
     range.isDiskFull = false
     oracle.issue(requestFor(1))
     expect(aheadMs()).toBeLessThanOrEqual(3_001)

@@ -12,6 +12,7 @@ import {
 } from '@cordillera/base'
 import { SafePoint, systemKey, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
 import type { TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
+import { OraclePause } from './oracle-pause.js'
 import { CLIENTS_PRESENT, decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
 import { SafePointCalculator, SILENT_MS } from './safe-point-calculator.js'
 
@@ -69,16 +70,18 @@ const SPAN = 1_000 * TIMESTAMPS_PER_MS
 const EARLY_SPAN = { fraction: 1 / 4, msMin: 250 }
 /** The bound is renewed for this long after a request, so that occasional ones need not wait. */
 const RENEW_MS = 2_000
-/** A longer wait for the previous oracle's bound would be an outage, so that time is skipped. */
-const START_WAIT_MS_MAX = 10_000
+/**
+ * The longest span, however slow the node is. The next oracle waits for all of it. It skips only a
+ * longer one, which an earlier release may have stored.
+ */
+const SPAN_MS_MAX = 120_000
 /** The span doubles while the oracle keeps missing its bounds, up to this factor. */
 const SPANS_MAX = 32
 /**
- * On a full disk, the span grows to a fraction of the time for which the disk has been full. So the
- * log's last file lasts for days. A crash may skip the span, but that is at most this fraction of
- * any TTL that is still running, because no new value could be written meanwhile.
+ * On a full disk, the span grows to a fraction of the time for which the disk has been full, so that
+ * the log's remaining space lasts longer. The limit is also the longest pause after a crash there.
  */
-const FULL_DISK_SPAN = { fraction: 1 / 10, msMin: 3_000, msMax: 3_600_000 }
+const FULL_DISK_SPAN = { fraction: 1 / 10, msMin: 3_000, msMax: 30_000 }
 /** Replaces the span during a leadership transfer, because the successor waits for the bound. */
 const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
 /**
@@ -140,15 +143,19 @@ export class TimestampOracle {
   readonly #span: number
   #state: LeaderState | undefined
   /** Set while this node leads, but waits for the time of the stored bound. */
-  #startTimer: Timer | undefined
+  #waiting: { readonly pause: OraclePause; readonly timer: Timer; start(): void } | undefined
 
   constructor(deps: OracleDeps) {
     this.#deps = deps
     this.#span = deps.span ?? SPAN
   }
 
-  get isWaitingToStart(): boolean {
-    return this.#startTimer !== undefined
+  /** Returns the pause, while this node waits for the time of the stored bound. */
+  currentPause(): OraclePause | undefined {
+    const waiting = this.#waiting
+    // The timer is late if the event loop was blocked, and the bound would be too old to read at.
+    if (waiting !== undefined && waiting.pause.now() >= waiting.pause.bound) waiting.start()
+    return this.#waiting?.pause
   }
 
   onLeading(range: SystemRange): void {
@@ -160,13 +167,15 @@ export class TimestampOracle {
     // All the reserved time has passed after that long a wait, however slow this node's clock is.
     const reserved = record.bound - (stored?.version ?? 0)
     const waitMs = Math.min(record.bound - this.#wallTime(record.bound + 1), reserved) / TIMESTAMPS_PER_MS
-    if (waitMs > 1 && waitMs <= START_WAIT_MS_MAX) {
-      this.#startTimer = this.#after(Math.ceil(waitMs), undefined, () => this.#start(range, record))
-    } else this.#start(range, record)
+    const start = (): void => this.#start(range, record)
+    if (waitMs > 1 && waitMs <= SPAN_MS_MAX) {
+      const pause = new OraclePause(this.#deps.clock, record.bound, waitMs)
+      this.#waiting = { pause, timer: this.#after(Math.ceil(waitMs), undefined, start), start }
+    } else start()
   }
 
   #start(range: SystemRange, record: OracleRecord): void {
-    this.#startTimer = undefined
+    this.#stopWaiting()
     this.#state = {
       range,
       next: record.bound + 1,
@@ -209,10 +218,14 @@ export class TimestampOracle {
   }
 
   onLeadingEnded(): void {
-    this.#startTimer?.cancel()
-    this.#startTimer = undefined
+    this.#stopWaiting()
     this.#state?.timer?.cancel()
     this.#state = undefined
+  }
+
+  #stopWaiting(): void {
+    this.#waiting?.timer.cancel()
+    this.#waiting = undefined
   }
 
   /**
@@ -418,7 +431,8 @@ export class TimestampOracle {
     span *= Math.min(2 ** Math.max(0, missedBounds - 1), SPANS_MAX)
     // On a slow disk the bound must reach further, or it would expire before the next is durable.
     // A successor starts after this write and one of its own, and would have to wait for a third.
-    return Math.max(span, (range.isTransferring ? 2 : 3) * writeMs * TIMESTAMPS_PER_MS)
+    span = Math.max(span, (range.isTransferring ? 2 : 3) * writeMs * TIMESTAMPS_PER_MS)
+    return Math.min(span, SPAN_MS_MAX * TIMESTAMPS_PER_MS)
   }
 
   #spanOnFullDisk(state: LeaderState): number {
@@ -429,7 +443,7 @@ export class TimestampOracle {
     return Math.min(Math.max(spanMs, msMin), msMax) * TIMESTAMPS_PER_MS
   }
 
-  /** Gives a long span back, so that a crash cannot end the TTLs of new values early. */
+  /** Gives a long span back, so that the pause after a crash is short again. */
   #releaseIfRoomIsBack(state: LeaderState): void {
     if (state.fullSinceMs === undefined || state.range.isDiskFull) return
     state.fullSinceMs = undefined

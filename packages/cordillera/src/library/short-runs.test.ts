@@ -92,7 +92,7 @@ it('frees the values that a run has overwritten', async () => {
   expect(plans).toHaveBeenCalled()
 })
 
-it('cleans at the start if the runs never close', async () => {
+it('cleans before the first write if the runs never close', async () => {
   const [path, killed] = [scratchPath(), scratchPath()]
   await run(path, async (db) => {
     await fill(db, 'a', { ttl: 1 })
@@ -104,7 +104,10 @@ it('cleans at the start if the runs never close', async () => {
     cpSync(path, killed, { recursive: true })
   })
   const walks = spyOn('expiredKeys')
-  await run(killed, async () => expect(walks).toHaveBeenCalled())
+  await run(killed, async (db) => {
+    await db.put('c', '1')
+    expect(walks).toHaveBeenCalled()
+  })
 })
 
 it('adds no flush, scan or plan to a run that has nothing to clean', async () => {

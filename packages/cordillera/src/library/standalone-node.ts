@@ -77,7 +77,7 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
   const backend = await embedStandalone(async (clock) =>
     cleaningAtStop(await startWithRepair(repair, logger, () => start(clock)), clock),
   )
-  await keepingAlive(clean(backend.node, backend.clock, 'afterStart'))
+  await cleanAfterStart(backend)
   if (skipsSyncs) syncBeforeExit(backend.node)
   return { skipsSyncs, ...backend }
 }
@@ -96,16 +96,34 @@ function syncAll(): void {
   for (const node of syncedAtExit) keepingAlive(node.sync()).catch(() => {})
 }
 
+const stopping = new WeakSet<RunningNode['node']>()
+
 /** Commands and scheduled jobs end before any background job begins. */
 function cleaningAtStop(running: RunningNode, clock: Clock): RunningNode {
   const { node, lossDetector } = running
   const stop = async (): Promise<void> => {
+    stopping.add(node)
     syncedAtExit.delete(node)
     if (syncedAtExit.size === 0) process.off('beforeExit', syncAll)
-    if (!lossDetector.isGone()) await clean(node, clock, 'beforeClose')
+    if (!lossDetector.isGone() && node.syncReader.pause === undefined) await clean(node, clock, 'beforeClose')
     await running.stop()
   }
   return { node, lossDetector, stop }
+}
+
+/**
+ * Cleaning needs timestamps, so during the oracle's pause it runs after the start. Writes wait for
+ * it, or a series of runs that exit right after their writes would never clean.
+ */
+async function cleanAfterStart({ node, clock, limiter }: Backend & Pick<RunningNode, 'node'>): Promise<void> {
+  const cleanNow = (): Promise<void> => keepingAlive(clean(node, clock, 'afterStart'))
+  const { pause } = node.syncReader
+  if (pause === undefined) return cleanNow()
+  const cleanIfRunning = async (): Promise<void> => {
+    await Promise.race([pause.until(pause.bound), node.failed])
+    if (!stopping.has(node)) await cleanNow()
+  }
+  limiter.holdWritesDuring(cleanIfRunning()).catch((error) => node.fail(error))
 }
 
 async function clean(node: RunningNode['node'], clock: Clock, when: 'afterStart' | 'beforeClose'): Promise<void> {

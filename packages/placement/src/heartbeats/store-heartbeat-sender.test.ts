@@ -40,12 +40,13 @@ function startedHeartbeats(loads: Map<number, RequestRates>) {
   })
   const clock = new ManualClock()
   const sizeOf = vi.fn(async () => ({ bytes: 0, tableBytes: 0, diskBytes: 0 }))
+  const bufferEpoch = vi.fn(async () => 0)
   const flusher = { isFlushing: false }
   const heartbeats = new StoreHeartbeatSender({
     identity: { incarnation: 1 },
     replicas: { replicas: () => replicas.values() } as unknown as MultiRaftHost,
     stateStore: {
-      sizes: { sizeOf, hasDeadCopy: () => false },
+      sizes: { sizeOf, bufferEpoch, hasDeadCopy: () => false },
       flusher,
       stats: { flushes: 0 },
     } as unknown as StateStore,
@@ -69,7 +70,7 @@ function startedHeartbeats(loads: Map<number, RequestRates>) {
     await new Promise(setImmediate)
     return heartbeat
   }
-  return { send, replicas, clock, sizeOf, flusher }
+  return { send, replicas, clock, sizeOf, bufferEpoch, flusher }
 }
 
 it('reports small load changes as drift, and reports a range again once its load is known', async () => {
@@ -115,6 +116,21 @@ it('notices a write to a range that has quiesced again, but does not measure it 
   expect(sizeOf).toHaveBeenCalledTimes(2)
 })
 
+it('reports an idle range again when a compaction has moved its writes into tables', async () => {
+  const loads = new Map([2, 3].map((rangeId) => [rangeId, NO_RATES]))
+  const { send, replicas, clock, sizeOf, bufferEpoch } = startedHeartbeats(loads)
+  const reported = async (): Promise<number[]> => (await send()).ranges.map(({ bytes }) => bytes)
+  for (const { core } of replicas) core.quiescent = true
+  const bytes = 20 << 20
+  sizeOf.mockResolvedValue({ bytes, tableBytes: 0, diskBytes: 0 })
+  expect(await reported()).toEqual([0, 0])
+  await clock.run(sleep(clock, 1_000))
+  expect([await reported(), sizeOf.mock.calls.length]).toEqual([[], 2])
+  sizeOf.mockResolvedValue({ bytes, tableBytes: bytes, diskBytes: bytes })
+  bufferEpoch.mockResolvedValue(1)
+  expect(await reported()).toEqual([bytes, bytes])
+})
+
 it('skips a quiescent range until its term, descriptor or load changes', async () => {
   const loads = new Map([2, 3].map((rangeId) => [rangeId, { ...NO_RATES, readsPerSec: 0, writesPerSec: 0 }]))
   const { send, replicas } = startedHeartbeats(loads)
@@ -130,11 +146,13 @@ it('skips a quiescent range until its term, descriptor or load changes', async (
 })
 
 it('leaves out a range that splits or loses its leader while it is measured', async () => {
-  const { send, replicas } = startedHeartbeats(new Map())
-  const first = send()
-  replicas[0]!.descriptor = { ...descriptorOf(2), epoch: { version: 2, confVersion: 1 } }
-  replicas[1]!.isReadyLeader = false
-  expect((await first).ranges).toEqual([])
+  const { send, replicas, sizeOf } = startedHeartbeats(new Map())
+  sizeOf.mockImplementationOnce(async () => {
+    replicas[0]!.descriptor = { ...descriptorOf(2), epoch: { version: 2, confVersion: 1 } }
+    replicas[1]!.isReadyLeader = false
+    return { bytes: 0, tableBytes: 0, diskBytes: 0 }
+  })
+  expect((await send()).ranges).toEqual([])
   expect((await send()).ranges).toMatchObject([{ descriptor: replicas[0]!.descriptor }])
 })
 

@@ -75,8 +75,7 @@ interface Measured {
   readonly diskBytes: number
   /** Rows may have counted twice, because a flush was running or a dead copy was left. */
   readonly isRough: boolean
-  /** The store's count of flushes. */
-  readonly flushes: number
+  readonly tablesEpoch: number
 }
 
 /**
@@ -91,6 +90,8 @@ export class StoreHeartbeatSender {
   /** Ranges that were quiescent and had no load. They are skipped until that changes. */
   readonly #quiesced = new Map<RangeId, { readonly descriptor: Descriptor; readonly term: Term }>()
   readonly #measured = new Map<RangeId, Measured>()
+  /** Rises with each flush, and whenever the engine has turned a write buffer into a table. */
+  #tablesEpoch = 0
   #driver: NodeId = 0
   #sequence = 0
   #heartbeatsToFull = 0
@@ -159,7 +160,8 @@ export class StoreHeartbeatSender {
   }
 
   async #changed(isSweep: boolean): Promise<RangeReport[]> {
-    const { replicas } = this.#deps
+    const { replicas, stateStore } = this.#deps
+    this.#tablesEpoch = (await stateStore.sizes.bufferEpoch()) + stateStore.stats.flushes
     const reports: RangeReport[] = []
     const leaders = [...(isSweep ? replicas.replicas() : replicas.awake())].filter(isLeading)
     const candidates = leaders.filter((replica) => !this.#isStillQuiesced(replica))
@@ -199,9 +201,12 @@ export class StoreHeartbeatSender {
     return quiesced.descriptor === descriptor && quiesced.term === term && this.#loadOf(descriptor.rangeId) === 0
   }
 
-  /** A flush moves bytes into the tables, which can make an idle range large enough to split. */
-  #isOutdatedByFlush({ bytes, tableBytes, flushes }: Measured): boolean {
-    return bytes - tableBytes >= CHANGE_BYTES_MIN && flushes !== this.#deps.stateStore.stats.flushes
+  /**
+   * Recent writes reach the tables in a flush, or later in a compaction. That can make an idle range
+   * large enough to split.
+   */
+  #isOutdatedByFlush({ bytes, tableBytes, tablesEpoch }: Measured): boolean {
+    return bytes - tableBytes >= CHANGE_BYTES_MIN && tablesEpoch !== this.#tablesEpoch
   }
 
   #loadOf(rangeId: RangeId): number {
@@ -235,9 +240,9 @@ export class StoreHeartbeatSender {
     const isSimilar = isReusable && appliedIndex - known.appliedIndex < FEW_ENTRIES
     if (isSimilar && atMs - known.atMs < MEASURE_MS_PER_RANGE * this.#measured.size) return known
     const versionSinceMs = isSameSpan ? known.versionSinceMs : atMs
-    const { flushes } = stateStore.stats
+    const tablesEpoch = this.#tablesEpoch
     const size = await stateStore.sizes.sizeOf(descriptor)
-    const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, isRough, flushes, ...size }
+    const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, isRough, tablesEpoch, ...size }
     this.#measured.set(rangeId, measured)
     return measured
   }

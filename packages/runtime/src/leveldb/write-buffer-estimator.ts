@@ -26,9 +26,19 @@ export class WriteBufferEstimator {
   }
 
   async bytesIn(span: Span): Promise<number> {
-    // The newest buffer stays until the next write or manual compaction.
-    if (this.#samples.size > 1) await this.refresh()
+    await this.#refreshIfDraining()
     return [...this.#samples.values()].reduce((sum, sample) => sum + sample.bytesIn(span), 0)
+  }
+
+  /** The number of the oldest buffer's log. It rises whenever a buffer has become a table. */
+  async oldestLogNumber(): Promise<number> {
+    await this.#refreshIfDraining()
+    return this.#samples.size === 0 ? 0 : Math.min(...this.#samples.keys())
+  }
+
+  /** The newest buffer stays until the next write or manual compaction. */
+  async #refreshIfDraining(): Promise<void> {
+    if (this.#samples.size > 1) await this.refresh()
   }
 
   /** Never fails, because an estimate is not worth a failed write. */

@@ -53,6 +53,11 @@ export class SpanSizeEstimator {
     return { bytes: tableBytes + recentBytes, tableBytes, diskBytes }
   }
 
+  /** See `StateEngine.bufferEpoch`. */
+  bufferEpoch(): Promise<number> {
+    return this.#deps.engine.bufferEpoch()
+  }
+
   /** Estimates the tables of each column, and the engine's own log. Reads no rows. 0 once closed. */
   async diskBytes(): Promise<Record<keyof typeof COLUMNS | 'stateLog', number>> {
     const { engine, writer } = this.#deps
