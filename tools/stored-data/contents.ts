@@ -32,7 +32,7 @@ export interface Expected {
   readonly stoppedAtMs: number
 }
 
-/** What a restore of the version `at` has written of the configuration, such as `user ada`. */
+/** The configuration that a restore of the version `at` has written, such as `user ada`. */
 export interface ConfigMoment {
   readonly at: number
   readonly config: readonly string[]

@@ -10,7 +10,7 @@ import {
 } from './parameters.js'
 
 const AccessLevel = Type.Enum(['read', 'write'], { description: '`write` includes `read`.' })
-const Enforced = Type.Boolean({ description: 'False without TLS. Everybody may then do everything.' })
+const Enforced = Type.Boolean({ description: 'False without TLS. Users and roles then have no effect.' })
 /** Longer than any real use, and short enough that the expiry is still a valid date. */
 const CENTURY_MS = 36_500 * 86_400_000
 

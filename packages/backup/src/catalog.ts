@@ -175,7 +175,7 @@ function ambiguous(reason: string, candidates: readonly Backup[]): CordilleraErr
     ([id, { path, summary }]) => `${path} (cluster ${id.slice(0, 8)}, entries: ${summary!.entries})`,
   )
   return conflict(
-    `${reason}. The newest of each: ${listLast(named)}. Give one of these folders as the location, or another one from "cordillera backup ls"`,
+    `${reason}. The newest of each: ${listLast(named)}. Give one of these folders as the location, or another one from "cordillera backup ls", which also names the folder of an unfinished restore`,
   )
 }
 

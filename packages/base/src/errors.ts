@@ -17,7 +17,7 @@ const kinds = {
   BAD_ENCODING: { status: 400, retry: 'never', title: 'The key or value has an invalid encoding' },
   BAD_REQUEST: { status: 400, retry: 'never', title: 'The request is malformed' },
   UNAUTHENTICATED: { status: 401, retry: 'never', title: 'The token is missing, expired or revoked' },
-  PERMISSION_DENIED: { status: 403, retry: 'never', title: "The user's roles do not allow this" },
+  PERMISSION_DENIED: { status: 403, retry: 'never', title: 'The user may not do this' },
   KEY_NOT_FOUND: { status: 404, retry: 'never', title: 'There is no such key' },
   NOT_FOUND: { status: 404, retry: 'never', title: 'There is no such resource' },
   METHOD_NOT_ALLOWED: { status: 405, retry: 'never', title: 'The resource does not support this method' },

@@ -6,7 +6,7 @@ import type { StateStore } from '@cordillera/storage'
 type Store = Pick<StateStore, 'read' | 'scan'>
 
 /**
- * The latest expiry among the values that a read would find expired, or 0 if there is none. It
+ * The latest expiry among the values that a read would find expired, or 0 if it finds none. It
  * looks only at the newest versions, so nothing may be written meanwhile.
  */
 export async function lastExpiryOf(

@@ -57,7 +57,7 @@ export function clientPathTo(node: NodeId): string {
 
 /**
  * Only a node may speak for a client. Its own certificate must then never count as the client's,
- * even if the header is malformed. Without TLS, whoever is let in may act as a node.
+ * even if the header is malformed. Without TLS, any accepted peer may act as a node.
  */
 export function originOf(
   own: Omit<ClientOrigin, 'through'>,

@@ -16,7 +16,7 @@ export type SocketOwner = number | 'unknown'
 
 /**
  * The kernel returns at most a page of the list for each buffer, and stops at the first buffer that
- * it cannot fill. So many small buffers get in one call what a large one would get in hundreds,
+ * it cannot fill. One call with many small buffers therefore replaces hundreds with a large one,
  * each of which would wait for a turn of the event loop.
  */
 const BUFFER_BYTES = 2_048

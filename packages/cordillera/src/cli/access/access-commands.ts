@@ -86,7 +86,7 @@ function changeTokens(context: CommandContext): Promise<void> {
 /** Warnings go to standard error, so that a new token can be redirected to a file. */
 function change(context: CommandContext, command: AccessCommand, confirmation?: string): Promise<void> {
   const format = ({ enforced, unconfirmedNodes, token }: AccessChanged): string => {
-    if (!enforced) context.io.err('This cluster runs without TLS, so everybody may still do everything.\n')
+    if (!enforced) context.io.err('This cluster runs without TLS, so users and roles have no effect yet.\n')
     if (unconfirmedNodes.length > 0) {
       context.io.err(
         `${listIds('Node', unconfirmedNodes)} did not confirm the change, and will apply it after reconnecting.\n`,
