@@ -1,6 +1,6 @@
 import { hasCode, type Key } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType } from '@cordillera/raft-core'
-import { type Command, conditionsOf, decodeCommands } from '@cordillera/ranges'
+import { type Command, conditionsOf, decodeCommands, isBlind, isConditional, type WriteGuard } from '@cordillera/ranges'
 import type { StateStore } from '@cordillera/storage'
 
 /**
@@ -9,7 +9,7 @@ import type { StateStore } from '@cordillera/storage'
  */
 export class ReplayChecker {
   readonly #store: StateStore
-  /** The keys that earlier entries write. A replay takes their values from the memtable. */
+  /** The keys that earlier entries are sure to write. A replay takes their values from the memtable. */
   readonly #written = new Set<Key>()
 
   constructor(store: StateStore) {
@@ -32,8 +32,15 @@ export class ReplayChecker {
   }
 }
 
-function keysWrittenBy(command: Command): Key[] {
+/** Leaves out the keys of a write that may have been refused, because their old values still count. */
+function keysWrittenBy(command: Command): readonly Key[] {
+  if (mayRefuse(command.guard)) return []
   if (command.kind !== 'transaction') return [command.key]
   const { step } = command
-  return 'mutations' in step ? step.mutations.flatMap(({ kind, key }) => (kind === 'check' ? [] : [key])) : []
+  if (step.step === 'resolve') return step.version > 0 ? step.keys : []
+  return step.step === 'group' && step.mutations.every(isBlind) ? step.mutations.map(({ key }) => key) : []
+}
+
+function mayRefuse(guard: WriteGuard | undefined): boolean {
+  return guard !== undefined && (isConditional(guard) || guard.before !== undefined || guard.idempotency !== undefined)
 }
