@@ -1,5 +1,5 @@
 import { isPromise, keyAfter, type Version } from '@cordillera/base'
-import { type Intent, isExpired, type ScanPlan, type TransactionTable } from '@cordillera/ranges'
+import { expiryOfPut, type Intent, isExpired, type ScanPlan, type TransactionTable } from '@cordillera/ranges'
 import type { ReadRequest, ScanRequest } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 
@@ -17,7 +17,7 @@ export async function lastExpiryOf(
   const intents: Intent[] = []
   if (request.kind === 'read') for (const key of request.keys) intents.push(...transactions.intentsOf(key))
   else transactions.forEachIntentWithin(request, (intent) => void intents.push(intent))
-  if (intents.some(mayExpire)) return request.at
+  if (intents.some((intent) => mayExpireBy(intent, request.at))) return request.at
   if (request.kind === 'scan') return lastExpiryOfPage(request, store, transactions)
   let last: Version = 0
   for (const key of request.keys) {
@@ -28,9 +28,10 @@ export async function lastExpiryOf(
   return last
 }
 
-/** The expiry of such an intent can depend on a commit version that only another range knows. */
-export function mayExpire({ mutation: { guard } }: Intent): boolean {
-  return (guard?.ttlMs ?? guard?.expiresAt) !== undefined
+/** The expiry can depend on a commit version that only another range knows, but that is above `since`. */
+export function mayExpireBy({ mutation: { guard }, since }: Intent, at: Version): boolean {
+  const earliest = expiryOfPut(since, guard?.ttlMs, guard?.expiresAt)
+  return earliest !== undefined && earliest <= at
 }
 
 /** Reads on until the live entries overfill the page, because the scan then stops too. */
