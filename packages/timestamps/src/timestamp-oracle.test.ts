@@ -305,7 +305,7 @@ describe('timestamps', () => {
 
   it.each([
     ['hours on a full disk', true, 0, 30_000],
-    ['stalls of 10 s', false, 10_000, 30_000],
+    ['stalls of 10 s', false, 10_000, 25_000],
     ['stalls of 50 s', false, 50_000, 120_000],
   ])('gain no time from a crash after %s', async (_, isDiskFull, stallMs, waitMs) => {
     const { range, oracle } = timed()

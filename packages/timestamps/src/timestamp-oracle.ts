@@ -75,6 +75,8 @@ const RENEW_MS = 2_000
  * longer one, which an earlier release may have stored.
  */
 const SPAN_MS_MAX = 120_000
+/** A renewal begins at least this many times the duration of a write before the bound ends. */
+const RENEWAL_WRITES = 1.5
 /** The span doubles while the oracle keeps missing its bounds, up to this factor. */
 const SPANS_MAX = 32
 /**
@@ -431,7 +433,7 @@ export class TimestampOracle {
     span *= Math.min(2 ** Math.max(0, missedBounds - 1), SPANS_MAX)
     // On a slow disk the bound must reach further, or it would expire before the next is durable.
     // A successor starts after this write and one of its own, and would have to wait for a third.
-    span = Math.max(span, (range.isTransferring ? 2 : 3) * writeMs * TIMESTAMPS_PER_MS)
+    span = Math.max(span, (range.isTransferring ? 2 : 1 + RENEWAL_WRITES) * writeMs * TIMESTAMPS_PER_MS)
     return Math.min(span, SPAN_MS_MAX * TIMESTAMPS_PER_MS)
   }
 
@@ -474,7 +476,8 @@ export class TimestampOracle {
       if (isApplied) {
         if (hasClients) state.clients = 'recorded'
         state.bound = bound
-        state.renewAt = bound - Math.min(bound - version, this.#spanOf(state)) / 2
+        const half = Math.min(bound - version, this.#spanOf(state)) / 2
+        state.renewAt = bound - Math.max(half, RENEWAL_WRITES * state.writeMs * TIMESTAMPS_PER_MS)
         state.safePoint = safePoint
         state.holders = holders
       } else {
