@@ -55,6 +55,7 @@ it('takes 2,000 levels of nesting, and refuses more', () => {
 
 it.each([
   new Set([1]),
+  Object.assign(new TypeError('lost'), { code: 'KEPT' }),
   new Map([[1, 2]]),
   Object.assign(new Map([[1, 2]]), { name: 'a' }),
   new WeakMap(),

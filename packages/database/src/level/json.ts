@@ -17,9 +17,10 @@ const LONG_MEMBER_BYTES = 11
 /** An error shows at most this much of a member's name. */
 const SHOWN_NAME_CHARS_MAX = 100
 
-/** The advice for the types that `msgpack` or `buffer` would keep. JSON drops their contents. */
+/** The advice for the common types whose contents JSON drops. */
 const ADVICE = new Map([
   ['Map', 'convert it with Object.fromEntries(), or choose the valueEncoding "msgpack"'],
+  ['Error', 'convert it to plain data, such as its message and code'],
   ['Set', 'convert it to an array, or choose the valueEncoding "msgpack"'],
   ...['ArrayBuffer', 'SharedArrayBuffer', 'DataView'].map(
     (type) => [type, 'convert it to base64, or to a Buffer in the valueEncoding "msgpack"'] as const,
@@ -93,7 +94,7 @@ function prepareObject(object: object, place: string | number, walk: Walk): obje
 /** Refuses an object whose contents JSON cannot see, and a typed array whose copy would be huge. */
 function checkInstance(object: object, place: string | number, walk: Walk): void {
   const type = typeOf(object)
-  if (type === 'Object' || type === 'Error') return
+  if (type === 'Object') return
   if (types.isTypedArray(object)) {
     refuseOversized(walk.bytesMin + (object.length - LONG_INDEX) * LONG_MEMBER_BYTES)
     return
