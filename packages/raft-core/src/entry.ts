@@ -1,5 +1,14 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, assert, CordilleraError, isProtocol, type LogIndex, Protocol, type Term } from '@cordillera/base'
+import {
+  asBuffer,
+  assert,
+  CordilleraError,
+  isProtocol,
+  type LogIndex,
+  Protocol,
+  type Term,
+  writeU32,
+} from '@cordillera/base'
 
 /**
  * An entry is encoded once. The log and all peers get the same bytes.
@@ -68,13 +77,13 @@ export function sealEntry(
 ): Entry {
   assert(bytes.length >= ENTRY_HEADER_BYTES, 'an entry must have room for its header')
   const buffer = asBuffer(bytes)
-  buffer.writeUInt32LE(bytes.length - ENTRY_HEADER_BYTES, 0)
+  writeU32(buffer, 0, bytes.length - ENTRY_HEADER_BYTES)
   buffer[4] = type
   buffer[5] = protocol
   buffer.writeUInt16LE(Math.floor(term / 0x1_0000_0000), 6)
-  buffer.writeUInt32LE(term >>> 0, 8)
+  writeU32(buffer, 8, term >>> 0)
   buffer.writeUInt16LE(Math.floor(index / 0x1_0000_0000), 12)
-  buffer.writeUInt32LE(index >>> 0, 14)
+  writeU32(buffer, 14, index >>> 0)
   return { term, index, type, bytes }
 }
 

@@ -10,6 +10,7 @@ import {
   Protocol,
   requestSlab,
   type Version,
+  writeU32,
 } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import { mayExceedKeyLimit } from '../data/add-on-keyspaces.js'
@@ -507,7 +508,7 @@ export function joinBlocks(
   entry.fill(0, 0, headerBytes)
   let at = writeVarint(entry, writeVarint(entry, headerBytes, timestamp), tenMinutesAgo)
   for (const block of blocks) {
-    entry.writeUInt32LE(block.length, at)
+    writeU32(entry, at, block.length)
     entry.set(block, at + BLOCK_LENGTH_BYTES)
     at += BLOCK_LENGTH_BYTES + block.length
   }
