@@ -50,8 +50,8 @@ export const strictSerializabilityMutants: readonly Mutant[] = [
     name: 'get-ignores-lock-steps',
     ...waits,
     file: 'packages/ranges/src/commands/write-block.ts',
-    find: "keys.add(key)\n    else if ('mutations' in step)",
-    put: "keys.add(key)\n    else if (step.step === 'group')",
+    find: "keys.push(key)\n    else if ('mutations' in step)",
+    put: "keys.push(key)\n    else if (step.step === 'group')",
   },
   {
     name: 'get-waits-only-for-the-timestamp',

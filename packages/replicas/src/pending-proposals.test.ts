@@ -1,3 +1,4 @@
+import { WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { type PendingBlock, PendingProposals } from './pending-proposals.js'
@@ -10,6 +11,22 @@ function blockInto(replies: string[], name: string): PendingBlock {
 }
 
 describe('Proposals', () => {
+  it('finds exactly the keys and spans that a proposal writes, in whatever order', () => {
+    const builder = new WriteBlockBuilder(1)
+    const written = ['m', '\xff', 'd', 'm', 'd\x00']
+    for (const key of written) builder.delete(0, key)
+    const proposals = new PendingProposals()
+    proposals.add(5, 2, [{ block: builder.take(), count: written.length, reply: () => {} }])
+    const keys = ['', 'a', 'd', 'd\x00', 'e', 'm', 'z', '\xff', '\xff\x00']
+    for (const start of keys) {
+      expect(proposals.lastWriteOf(start)).toBe(written.includes(start) ? 5 : 0)
+      for (const end of [...keys, null]) {
+        const isWritten = written.some((key) => key >= start && (end === null || key < end))
+        expect(proposals.lastWriteOf({ start, end })).toBe(isWritten ? 5 : 0)
+      }
+    }
+  })
+
   it('returns the blocks of an entry when it applies', () => {
     const replies: string[] = []
     const proposals = new PendingProposals()

@@ -25,6 +25,7 @@ export type {
 export { SLOW_READS_AT_ONCE, spanOfKey } from './state/engine/state-engine.js'
 export { ExpiredKeyFinder } from './state/expired-key-finder.js'
 export type { FlushControl } from './state/flush/memtable-flusher.js'
+export { lowerBound } from './state/memtable/sorted-runs.js'
 export { type RepairedRows, repairEngine } from './state/repair-engine.js'
 export type { NewReplica, ReplicaState } from './state/replica-catalog.js'
 export type { ReplicaRecordStore } from './state/replica-record-store.js'

@@ -278,7 +278,7 @@ export function keyOfCommand(block: Uint8Array, at: number): Key {
 }
 
 /** Adds the keys that the block may write or lock. Other steps only decide or resolve intents. */
-export function addWrittenKeys(block: Uint8Array, keys: Set<Key>): Set<Key> {
+export function addWrittenKeys(block: Uint8Array, keys: Key[]): void {
   const reader = new ByteReader(block)
   const { count } = readWriteBlockHeader(reader)
   for (let i = 0; i < count; i++) {
@@ -288,11 +288,10 @@ export function addWrittenKeys(block: Uint8Array, keys: Set<Key>): Set<Key> {
     skipGuardFields(reader, flags)
     if ((flags & KIND_MASK) === PUT) reader.skipBytes(VALUE_BYTES_MAX)
     const step = (flags & KIND_MASK) === TRANSACTION ? readStep(reader) : undefined
-    if (step === undefined || isModify(step)) keys.add(key)
+    if (step === undefined || isModify(step)) keys.push(key)
     else if ('mutations' in step)
-      for (const mutation of step.mutations) if (mutation.kind !== 'check') keys.add(mutation.key)
+      for (const mutation of step.mutations) if (mutation.kind !== 'check') keys.push(mutation.key)
   }
-  return keys
 }
 
 /** True if any command writes a value. */
