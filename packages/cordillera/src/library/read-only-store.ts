@@ -26,7 +26,7 @@ export class ReadOnlyStore extends RouterBackedStore {
   readonly #backend: Backend
 
   constructor(backend: Backend, release: () => Promise<void>) {
-    super(backend, release)
+    super(backend, release, { isReadOnly: true })
     this.#backend = backend
     const { spans, transactions } = this as RouterBackedStore
     this.spans = {
@@ -35,11 +35,7 @@ export class ReadOnlyStore extends RouterBackedStore {
       presplit: refuse,
       resetHistory: refuse,
     }
-    const tryGetSync: StoreTransactions['tryGetSync'] = (key, at) => {
-      const found = transactions.tryGetSync!(key, at)
-      return this.#changedError() === undefined ? found : 'deferred'
-    }
-    this.transactions = { ...transactions, tryGetSync, commit: refuse }
+    this.transactions = { ...transactions, commit: refuse }
   }
 
   override get config(): Backend['node']['config'] {

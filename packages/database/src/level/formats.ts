@@ -53,8 +53,9 @@ export function encodePrefix<K>(within: Key, encoding: Encoding<K>, prefix: K): 
   return { start, end: prefixEnd(start) ?? null }
 }
 
-export function keyOf(prefix: Key, key: Formatted): Key {
-  const fullKey = boundOf(prefix, key)
+/** `within` is the prefix of a sublevel, if `key` lacks it. It counts towards the size. */
+export function keyOf(prefix: Key, key: Formatted, within: Key = ''): Key {
+  const fullKey = boundOf(prefix + within, key)
   const bytes = fullKey.length - prefix.length
   if (bytes > KEY_BYTES_MAX) {
     const detail = `the key has ${bytes} bytes; the limit is ${KEY_BYTES_MAX}`

@@ -70,6 +70,7 @@ export class FakeStore implements DatabaseStore {
     },
     backOff: async (tries) => tries < 20,
     now: () => 0,
+    pause: () => undefined,
   }
 
   getSync(key: Key, at: Version): VersionedValue | undefined {

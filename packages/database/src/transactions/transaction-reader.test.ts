@@ -1,9 +1,10 @@
+import { setImmediate } from 'node:timers/promises'
 import { CordilleraError, type Key, SeededRandom, type Version } from '@cordillera/base'
 import type { ScanPage, ScanPlan } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import type { Call } from '../store/database-store.js'
 import { RUN_GETS_MIN } from './get-read-ahead.js'
-import { PLAIN_GETS, TransactionReader, TURN_MS_MAX } from './transaction-reader.js'
+import { PLAIN_GETS, TransactionReader } from './transaction-reader.js'
 
 const keyOf = (i: number): Key => `k/${String(i).padStart(5, '0')}`
 const NO_VALUE = new Uint8Array(0)
@@ -12,7 +13,7 @@ const NO_VALUE = new Uint8Array(0)
 class FakeHost {
   readonly scans: { plan: ScanPlan; call: Call | undefined }[] = []
   gets = 0
-  nowMs = 0
+  turn: Promise<void> | undefined
   beforeScan = async (): Promise<void> => {}
 
   constructor(readonly size = 3_000) {}
@@ -40,7 +41,11 @@ class FakeHost {
   }
 
   now(): number {
-    return this.nowMs
+    return 0
+  }
+
+  pause(): Promise<void> | undefined {
+    return this.turn
   }
 }
 
@@ -102,7 +107,10 @@ it('a long run still lets the event loop turn', async () => {
   const host = new FakeHost()
   const reader = await getInTurn(host, 200)
   const { gets } = host
-  host.nowMs += TURN_MS_MAX
-  for (const i of [200, 201]) await reader.get(keyOf(i), 1)
-  expect(host.gets).toBe(gets + 1)
+  let hasTurned = false
+  host.turn = setImmediate().then(() => {
+    hasTurned = true
+  })
+  await reader.get(keyOf(200), 1)
+  expect([hasTurned, host.gets]).toEqual([true, gets])
 })

@@ -88,6 +88,7 @@ export class UpdateWorkload extends Workload {
       },
       get transactions(): DatabaseStore['transactions'] {
         return {
+          pause: () => undefined,
           ...transactionHost(node, clock, deadlineMs()),
           commit: (change, call) => router.transactions.commit(change, deadlineMs(), call?.cancellation),
         }
