@@ -63,6 +63,15 @@ export function prefixEnd(prefix: Key, match?: PrefixMatch): Key | undefined {
   return prefix.slice(0, last) + String.fromCharCode(prefix.charCodeAt(last) + 1)
 }
 
+/** Sorts the keys, because a `Set` is slower: V8 interns every string that it is given. */
+export function hasDuplicateKey(items: readonly { readonly key: Key }[]): boolean {
+  if (items.length <= 2) return items.length === 2 && items[0]!.key === items[1]!.key
+  return items
+    .map(({ key }) => key)
+    .sort()
+    .some((key, i, sorted) => i > 0 && key === sorted[i - 1])
+}
+
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 export function isAscii(text: string): boolean {

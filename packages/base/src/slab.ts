@@ -34,6 +34,11 @@ export class Slab {
     return this.#buffer.subarray(this.#usedBytes - bytes, this.#usedBytes)
   }
 
+  /** True for a recent piece of this slab. */
+  holds(bytes: Uint8Array): boolean {
+    return bytes.buffer === this.#buffer.buffer
+  }
+
   copy(bytes: Uint8Array): Buffer {
     const copy = this.allocate(bytes.length)
     copy.set(bytes)

@@ -3,6 +3,7 @@ import {
   ByteReader,
   ByteWriter,
   entrySlab,
+  hasDuplicateKey,
   type Key,
   keyFromBytes,
   type NodeId,
@@ -10,8 +11,10 @@ import {
   Protocol,
   requestSlab,
   type Version,
+  varintBytes,
   writeU32,
 } from '@cordillera/base'
+
 import { malformed } from '../codec.js'
 import { mayExceedKeyLimit } from '../data/add-on-keyspaces.js'
 import { COUNTER_BYTES_MAX } from '../data/counter.js'
@@ -28,13 +31,13 @@ import { splitIdempotency } from './idempotency-record.js'
 import {
   addsIntents,
   decodeTransactionStep,
-  encodeTransactionStep,
   isCommitTag,
   isModify,
   isReservationTag,
   type Mutation,
   memoryOfStep,
   type TransactionStep,
+  writeTransactionStep,
 } from './transaction-command.js'
 import {
   DELETE,
@@ -130,7 +133,7 @@ export class WriteBlockBuilder {
   transact(sequence: number, key: Key, step: TransactionStep, guard?: WriteGuard): this {
     this.#begin(TRANSACTION, sequence, key, guard)
     if (step.step === 'reserve' || step.step === 'release' || readsState(step)) this.#needsState = true
-    this.#commands.bytes(encodeTransactionStep(step, this.protocol))
+    writeTransactionStep(this.#commands, step)
     return this
   }
 
@@ -236,10 +239,12 @@ export function checkWriteBlock(block: Uint8Array, steps?: (TransactionStep | un
     } else if ((flags & KIND_MASK) === TRANSACTION) {
       const step = readStep(reader)
       if (isModify(step)) checkStorable(longKey)
-      if ('mutations' in step)
+      if ('mutations' in step) {
         for (const mutation of step.mutations) if (storesValue(mutation)) checkStorable(mutation.key)
+        if (hasDuplicateKey(step.mutations)) throw malformed('transaction', 'duplicate key')
+        keys += step.mutations.length
+      }
       needsState ||= header.needsState || readsState(step)
-      if ('mutations' in step) keys += step.mutations.length
       if ('secondaryKeys' in step) keys += step.secondaryKeys.length
       if (step.step === 'resolve') keys += step.keys.length
       if (keys > BLOCK_KEYS_MAX) throw malformed('write block', 'too many keys')
@@ -527,12 +532,6 @@ export function readTimestamps(reader: ByteReader): { timestamp: Version; tenMin
   const timestamp = reader.varint()
   if (timestamp === 0) throw malformed('write block', 'an entry without a timestamp')
   return { timestamp, tenMinutesAgo: reader.varint() }
-}
-
-function varintBytes(value: number): number {
-  let count = 1
-  for (let rest = value; rest > 0x7f; rest = Math.floor(rest / 128)) count++
-  return count
 }
 
 function writeVarint(target: Buffer, offset: number, value: number): number {

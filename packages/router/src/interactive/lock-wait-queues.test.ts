@@ -111,3 +111,20 @@ it.each([1, 10])('20,000 waiters on %i keys all get their keys, and never share 
   expect(shared).toBe(0)
   holding(...'0123456789')
 })
+
+it('the limit of a hold counts from its start, and takes effect once somebody waits', async () => {
+  const holder = holding('a', 'b')
+  holder.limitHold()
+  clock.advance(CONFLICT_TIMEOUT_MS)
+  expect(holder.hasOverrun).toBe(false)
+  const late = waiting(['b'])
+  clock.advance(1)
+  expect([holder.hasOverrun, await late.outcome()]).toEqual([true, true])
+})
+
+it('a cancelled limit does not end a hold when somebody begins to wait', async () => {
+  holding('a').limitHold()!.cancel()
+  const late = waiting(['a'])
+  clock.advance(CONFLICT_TIMEOUT_MS)
+  expect(await late.outcome()).toBe('waits')
+})

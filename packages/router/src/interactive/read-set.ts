@@ -13,15 +13,15 @@ export type ReadSpan = CountedSpan
 export class ReadSet {
   /** Whether each key was found. */
   readonly #keys = new Map<Key, boolean>()
-  #scanned = new SpanSet()
+  #scanned = SpanSet.EMPTY
   /** By their bounds. A count does not tell where its keys lie, so it cannot be joined with others. */
   #counts: Map<string, ReadSpan> | undefined
-  #counted = new SpanSet()
+  #counted = SpanSet.EMPTY
 
   /** Only the spans of counts can overlap others. */
   get spans(): readonly ReadSpan[] {
     const spans: ReadSpan[] = this.#scanned.spans()
-    for (const counted of this.#counts?.values() ?? []) spans.push(counted)
+    if (this.#counts !== undefined) for (const counted of this.#counts.values()) spans.push(counted)
     for (const [key, isFound] of this.#keys)
       if (!this.#scanned.has(key)) spans.push({ start: key, end: keyAfter(key), keys: Number(isFound) })
     return spans
@@ -49,11 +49,9 @@ export class ReadSet {
   }
 }
 
-/** Returns the distinct keys if all reads were point reads of at most `keysMax` keys. */
-export function tryReadKeys(spans: readonly ReadSpan[], keysMax: number): Key[] | undefined {
-  if (spans.some(({ start, end }) => end !== keyAfter(start))) return undefined
-  const keys = new Set(spans.map(({ start }) => start))
-  return keys.size > keysMax ? undefined : [...keys]
+/** True if the span has room for only one key. Unlike a comparison with `keyAfter`, it builds no string. */
+export function isPoint({ start, end }: Span): boolean {
+  return end?.length === start.length + 1 && end.charCodeAt(start.length) === 0 && end.startsWith(start)
 }
 
 export interface ValidationReader {
@@ -72,8 +70,8 @@ export async function isUnchanged(
     const found = await get(start, at)
     return found === undefined ? keys === 0 : keys === 1 && found.version <= since
   }
-  const points = spans.filter(({ start, end }) => end === keyAfter(start))
-  const others = spans.filter(({ start, end }) => end !== keyAfter(start))
+  const points = spans.filter(isPoint)
+  const others = spans.filter((span) => !isPoint(span))
   if (!(await holdsForAll(points, CONCURRENT_GETS, isSameKey))) return false
   return holdsForAll(others, CONCURRENT_SCANS, (span) => isSame(span, { since, at }, scan))
 }

@@ -12,6 +12,8 @@ export interface CountedSpan extends Span {
  * An `end` of null means that a span has no upper bound.
  */
 export class SpanSet {
+  static readonly EMPTY: SpanSet = new SpanSet()
+
   /** No span is empty, and no two overlap or touch. */
   readonly #byStart: SortedMap<CountedSpan>
 
@@ -61,6 +63,7 @@ export class SpanSet {
   }
 
   spans(): CountedSpan[] {
+    if (this === SpanSet.EMPTY) return []
     return Array.from(this.#byStart.within({ start: '', end: null }), ({ value }) => value)
   }
 }

@@ -1,4 +1,4 @@
-import { type Key, keyAfter } from '@cordillera/base'
+import { type Key, keyAfter, requestSlab } from '@cordillera/base'
 import { type ScanBounds, type ScanEntry, type ScanPage, type Span, spanContains } from '@cordillera/ranges'
 import * as fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
@@ -278,4 +278,15 @@ it('a large transaction copies its small values into shared buffers', () => {
   const values = view.end()!.mutations.flatMap((mutation) => (mutation.kind === 'put' ? [mutation.value] : []))
   expect(values.map(([byte]) => byte)).toEqual(Array.from({ length: 3_000 }, (_, i) => i % 256))
   expect(values[2_000]!.buffer).toBe(values[2_999]!.buffer)
+})
+
+it('leaves only its first few values in the slab of requests', () => {
+  const { view } = new TransactionFixture([])
+  const given = Array.from({ length: 20 }, (_, i) => {
+    const value = requestSlab.copy(Uint8Array.of(i))
+    view.write(`k${i}`, value)
+    return value
+  })
+  const { mutations } = view.end()!
+  expect(mutations.filter((mutation, i) => mutation.kind === 'put' && mutation.value === given[i])).toHaveLength(8)
 })

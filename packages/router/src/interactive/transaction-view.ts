@@ -1,4 +1,13 @@
-import { assert, badRequest, type Cancellation, type Key, Slab, unpooledCopy, type Version } from '@cordillera/base'
+import {
+  assert,
+  badRequest,
+  type Cancellation,
+  type Key,
+  requestSlab,
+  Slab,
+  unpooledCopy,
+  type Version,
+} from '@cordillera/base'
 import {
   addToCounter,
   COUNTER_BYTES_MAX,
@@ -55,9 +64,21 @@ export type BufferedChange = Uint8Array | number | undefined
 /** Takes the place and the room of a sum that is not known yet. */
 const UNKNOWN_SUM = new Uint8Array(COUNTER_BYTES_MAX)
 
+/**
+ * The first values stay in the slab of requests, because a buffer of its own costs more than the rest
+ * of a small write. Each may keep one buffer of that slab alive.
+ */
+const UNCOPIED_VALUES_MAX = 8
 /** After this many keys, small values share buffers, because a buffer each would double the memory. */
 const OWN_BUFFERS_MAX = 1_024
 const SHARED_VALUE_BYTES_MAX = 64
+
+const NO_EXPIRY: ValueExpiry = {}
+
+interface ResolvedWrite {
+  readonly key: Key
+  readonly written: ViewedValue | undefined
+}
 
 type ViewPlan = Omit<ScanPlan, 'at'>
 
@@ -103,10 +124,10 @@ export class TransactionView {
     return this.#buffer.snapshot()
   }
 
-  async get(key: Key, written?: WriteBufferSnapshot, call?: ReadCall): Promise<ViewedValue | undefined> {
+  get(key: Key, written?: WriteBufferSnapshot, call?: ReadCall): Promise<ViewedValue | undefined> {
     if (!this.#buffer.has(key, written)) return this.#getStored(key, call)
     const own = this.#buffer.get(key, written)
-    return own?.by === undefined ? own : this.#readSum(key, own, call)
+    return own?.by === undefined ? Promise.resolve(own) : this.#readSum(key, own, call)
   }
 
   /** After a full page, `more` may be true although the transaction has deleted all other keys. */
@@ -132,7 +153,7 @@ export class TransactionView {
   }
 
   write(key: Key, change: BufferedChange, lifetime?: ValueExpiry): void {
-    this.writeAll([[key, change, lifetime]])
+    this.#bufferAll([this.#resolve(key, change, lifetime)])
   }
 
   /**
@@ -140,20 +161,27 @@ export class TransactionView {
    * values, because a view would keep its whole buffer alive until the commit.
    */
   writeAll(writes: readonly (readonly [key: Key, change: BufferedChange, lifetime?: ValueExpiry | undefined])[]): void {
-    if (this.#hasEnded) {
-      throw badRequest('the transaction has already ended; this write was not applied')
-    }
-    const changes = new Map<Key, ViewedValue | undefined>()
-    for (const [key, change, lifetime = {}] of writes) {
-      const value =
-        typeof change === 'number'
-          ? this.#add(key, change, lifetime, changes.has(key) ? changes : this.#buffer)
-          : change && this.#valueOf(change, lifetime)
-      changes.set(key, value)
-    }
+    const resolved = new Map<Key, ResolvedWrite>()
+    for (const [key, change, lifetime] of writes)
+      resolved.set(key, this.#resolve(key, change, lifetime, resolved.get(key)))
+    this.#bufferAll([...resolved.values()])
+  }
+
+  /** `earlier` is a write of the key that the buffer does not have yet. */
+  #resolve(key: Key, change: BufferedChange, lifetime = NO_EXPIRY, earlier?: ResolvedWrite): ResolvedWrite {
+    if (this.#hasEnded) throw badRequest('the transaction has already ended; this write was not applied')
+    if (typeof change !== 'number') return { key, written: change && this.#valueOf(change, lifetime) }
+    this.#hasAdded = true
+    if (earlier === undefined && !this.#buffer.has(key))
+      return { key, written: { ...this.#valueOf(UNKNOWN_SUM, lifetime), by: change } }
+    return { key, written: this.#addTo(earlier ? earlier.written : this.#buffer.get(key), key, change, lifetime) }
+  }
+
+  /** The keys are distinct. */
+  #bufferAll(writes: readonly ResolvedWrite[]): void {
     let bytes = this.#bytes
     let operations = this.#buffer.writes.size
-    for (const [key, written] of changes) {
+    for (const { key, written } of writes) {
       if (this.#buffer.has(key)) bytes -= bytesOf(key, this.#buffer.get(key)?.value)
       else operations++
       bytes += bytesOf(key, written?.value)
@@ -161,9 +189,11 @@ export class TransactionView {
     // In a cluster, the commit applies the lower limits.
     const refusal = refuseBatch(operations, bytes, LONE_BATCH_LIMITS)
     if (refusal !== undefined) throw refusal
-    for (const [key, written] of changes) {
-      const isShared = written !== undefined && written.by === undefined
-      this.#buffer.set(key, isShared ? { ...written, value: this.#copyOf(key, written.value) } : written)
+    const mayPin = operations <= UNCOPIED_VALUES_MAX
+    for (const { key, written } of writes) {
+      const mustCopy =
+        written !== undefined && written.by === undefined && !(mayPin && requestSlab.holds(written.value))
+      this.#buffer.set(key, mustCopy ? { ...written, value: this.#copyOf(key, written.value) } : written)
     }
     this.#bytes = bytes
   }
@@ -202,10 +232,7 @@ export class TransactionView {
   }
 
   /** The time to live counts only if the addition creates the key. */
-  #add(key: Key, by: number, lifetime: ValueExpiry, writes: EarlierWrites): ViewedValue {
-    this.#hasAdded = true
-    if (!writes.has(key)) return { ...this.#valueOf(UNKNOWN_SUM, lifetime), by }
-    const earlier = writes.get(key)
+  #addTo(earlier: ViewedValue | undefined, key: Key, by: number, lifetime: ValueExpiry): ViewedValue {
     if (earlier?.by === undefined) {
       const value = sumOf(key, earlier, by)
       return earlier === undefined ? this.#valueOf(value, lifetime) : { ...earlier, value }
@@ -231,8 +258,6 @@ export class TransactionView {
     return page
   }
 }
-
-type EarlierWrites = Pick<ReadonlyMap<Key, ViewedValue | undefined>, 'has' | 'get'>
 
 function sumOf(key: Key, old: VersionedValue | undefined, by: number): Uint8Array {
   const sum = addToCounter(old, by)

@@ -33,15 +33,22 @@ interface BufferedWrite {
  */
 const READ_AHEAD_MAX = 4_096
 
+/** All buffers share it. Without writes, nothing becomes hidden. */
+const NO_WRITES: WriteBufferSnapshot = Object.freeze({
+  size: 0,
+  puts: new SortedMap<VersionedValue>(),
+  hidden: SpanSet.EMPTY,
+})
+
 /**
  * The writes of a transaction. Apart from a logarithm, the cost of a write, a snapshot or a page
  * does not depend on how many there are. Keys are sorted only when a snapshot needs them.
  */
 export class TransactionWriteBuffer {
   readonly #writes = new Map<Key, BufferedWrite>()
-  #latest: WriteBufferSnapshot = { size: 0, puts: new SortedMap(), hidden: new SpanSet() }
-  /** The keys written since `#latest`. Unused until a snapshot has any, which saves memory. */
-  readonly #unsorted = new Set<Key>()
+  #latest = NO_WRITES
+  /** The keys written since `#latest`. Undefined until a snapshot has any, which saves memory. */
+  #unsorted: Set<Key> | undefined
 
   /** In the order of each key's first write. */
   get writes(): ReadonlyMap<Key, { readonly value: ViewedValue | undefined }> {
@@ -52,15 +59,15 @@ export class TransactionWriteBuffer {
     const earlier = this.#writes.get(key)
     if (earlier === undefined) this.#writes.set(key, { rank: this.#writes.size, value })
     else earlier.value = value
-    if (this.#latest.size > 0) this.#unsorted.add(key)
+    this.#unsorted?.add(key)
   }
 
   snapshot(): WriteBufferSnapshot {
-    const keys = this.#latest.size === 0 ? this.#writes : this.#unsorted
+    const keys = this.#unsorted ?? this.#writes
     if (keys.size === 0) return this.#latest
     let { puts, hidden } = this.#latest
     for (const key of keys.keys()) puts = puts.with(key, this.#writes.get(key)!.value)
-    this.#unsorted.clear()
+    this.#unsorted = new Set()
     this.#latest = { size: this.#writes.size, puts, hidden }
     return this.#latest
   }
