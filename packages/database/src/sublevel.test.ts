@@ -1,5 +1,5 @@
-import { beforeEach, expect, it } from 'vitest'
-import type { Cordillera } from './database.js'
+import { beforeEach, expect, it, vi } from 'vitest'
+import { Cordillera } from './database.js'
 import { coded, fakeDatabase, puts } from './testing/fake-store.js'
 
 let db: Cordillera
@@ -103,4 +103,47 @@ it('add does not overtake the calls that wait for a new sublevel to open', async
   const counters = db.sublevel('counters')
   const calls = [counters.getEntry('n'), counters.put('n', '5'), counters.add('n')]
   expect(await Promise.all(calls)).toEqual([undefined, undefined, 6])
+})
+
+it('plain calls on sublevels build no database for their transaction', async () => {
+  const users = db.sublevel('app').sublevel<Buffer, object>('users', { keyEncoding: 'buffer', valueEncoding: 'json' })
+  const visits = db.sublevel('visits')
+  const [ada, grace] = [Buffer.of(0xff), Buffer.of(0xfe)]
+  await users.put(grace, { n: 0 })
+  const create = vi.spyOn(Cordillera, 'create')
+  await users.transaction(async (tx) => {
+    await tx.put(ada, { n: 1 })
+    await tx.del(grace)
+    await tx.sublevel(visits).add('ada', 2)
+    expect(await tx.getMany([ada, grace])).toEqual([{ n: 1 }, undefined])
+  })
+  await db.transaction(async (tx) => tx.put(grace, (await tx.get(ada, { sublevel: users }))!, { sublevel: users }))
+  expect(create).not.toHaveBeenCalled()
+  create.mockRestore()
+  expect([await users.getMany([ada, grace]), await visits.get('ada')]).toEqual([[{ n: 1 }, { n: 1 }], '2'])
+})
+
+it("a transaction's view of a sublevel stays the same, and works as an option until the end", async () => {
+  const users = db.sublevel('users')
+  const [used, unused] = await db.transaction(async (tx) => {
+    const [view, other] = [tx.sublevel(users), tx.sublevel(db.sublevel('other'))]
+    await tx.put('a', '1', { sublevel: view })
+    await tx.batch([{ type: 'put', sublevel: view, key: 'b', value: '2' }])
+    await view.put('c', '3')
+    expect(tx.sublevel(users) === view).toBe(true)
+    expect(await view.keys().all()).toEqual(['a', 'b', 'c'])
+    await expect(db.get('a', { sublevel: view })).rejects.toEqual(coded('BAD_REQUEST'))
+    return [view, other]
+  })
+  for (const late of [used!, unused!])
+    await expect(late.put('d', '4')).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
+  expect(await db.keys().all()).toEqual(['!users!a', '!users!b', '!users!c'])
+})
+
+it("a write through a sublevel of a transaction reaches the parent's hook", async () => {
+  const parent = db.sublevel('parent')
+  const child = parent.sublevel('child')
+  parent.hooks.prewrite.add((_, batch) => batch.add({ type: 'put', key: 'seen', value: '' }))
+  await child.transaction((tx) => tx.put('a', ''))
+  expect(await parent.keys().all()).toEqual(['!child!a', 'seen'])
 })

@@ -1,10 +1,11 @@
 import type { Key } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import type { TransactionView } from '@cordillera/router'
+import { AbstractSublevel } from 'abstract-level'
 import { checkCounterEncoding } from '../level/counter-encoding.js'
 import { decodeError } from '../level/decode-errors.js'
 import { type Encodings, formatValue, keyOf, storedValueOf } from '../level/formats.js'
-import { hasFunctions } from '../level/guarded-level.js'
+import { isObserved, type Level, RESOLVE, SCOPE } from '../level/guarded-level.js'
 import { checkIncrement } from '../options/write-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { namingEntry } from '../store/entry-errors.js'
@@ -33,6 +34,8 @@ export interface TransactionProxyDeps<Tx> {
  * transaction, so `tx` is a proxy. It serves plain calls of `get`, `getMany`, `put`, `del` and
  * `add` itself. Any other use builds the database, which then gets all calls. Both work on the same
  * buffer. A pool of databases would let a late call of one transaction end up in another.
+ *
+ * The same goes for the transaction's views of the database's sublevels, which are proxies too.
  */
 export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   static readonly #traps: ProxyHandler<LazyTransactionProxy<ProxiedDatabase>> = {
@@ -49,17 +52,32 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   readonly #deps: TransactionProxyDeps<Tx>
   readonly #buffer: TransactionView
   readonly #scope: TransactionScope
+  /** The database, or the sublevel of it, that this proxy stands for. */
+  readonly #level: Level
+  /** The proxy of the database. */
+  readonly #root: LazyTransactionProxy<Tx>
+  readonly tx: Tx
+  #sublevels: Map<Level, Tx> | undefined
   #built: Tx | undefined
 
-  constructor(deps: TransactionProxyDeps<Tx>, buffer: TransactionView, scope: TransactionScope) {
+  /** `within` is only for the proxy of a sublevel. */
+  constructor(
+    deps: TransactionProxyDeps<Tx>,
+    buffer: TransactionView,
+    scope: TransactionScope,
+    within?: { readonly root: LazyTransactionProxy<Tx>; readonly sublevel: Level },
+  ) {
     this.#deps = deps
     this.#buffer = buffer
     this.#scope = scope
-    scope.tx = new Proxy(this, LazyTransactionProxy.#traps)
+    this.#level = within?.sublevel ?? (deps.db as unknown as Level)
+    this.#root = within?.root ?? this
+    this.tx = new Proxy(this, LazyTransactionProxy.#traps) as unknown as Tx
+    if (within === undefined) scope.tx = this.tx
   }
 
-  get tx(): Tx {
-    return this.#scope.tx as Tx
+  get isOpen(): boolean {
+    return this.#built === undefined ? !this.#scope.hasEnded : this.#built.status === 'open'
   }
 
   close(): Promise<void> | undefined {
@@ -68,37 +86,59 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   }
 
   get(key: unknown, options?: object): Promise<unknown> {
-    if (!this.#isPlain(options) || isAbsent(key)) return this.#forward('get', key, options)
-    return this.#scope.track(this.#read(key))
+    const level = this.#tryPlainLevel(options)
+    if (level === undefined || isAbsent(key)) return this.#forward('get', key, options)
+    return this.#scope.track(this.#read(level, key))
   }
 
   getMany(keys: unknown[], options?: object): Promise<unknown> {
+    const level = this.#tryPlainLevel(options)
     // Unlike `some`, `findIndex` visits the holes of an array.
     const isValid = Array.isArray(keys) && keys.findIndex(isAbsent) < 0
-    if (!this.#isPlain(options) || !isValid) return this.#forward('getMany', keys, options)
-    return this.#scope.track(Promise.all(keys.map((key) => this.#read(key))))
+    if (level === undefined || !isValid) return this.#forward('getMany', keys, options)
+    return this.#scope.track(Promise.all(keys.map((key) => this.#read(level, key))))
   }
 
   put(key: unknown, value: unknown, options?: object): Promise<void> {
-    if (!this.#isPlain(options) || isAbsent(key) || isAbsent(value)) return this.#forward('put', key, value, options)
-    return this.#write(key, () => storedValueOf(this.#deps.db.valueEncoding().encode(value)))
+    const level = this.#tryPlainLevel(options)
+    if (level === undefined || isAbsent(key) || isAbsent(value)) return this.#forward('put', key, value, options)
+    return this.#write(level, key, () => storedValueOf(level.valueEncoding().encode(value)))
   }
 
   del(key: unknown, options?: object): Promise<void> {
-    if (!this.#isPlain(options) || isAbsent(key)) return this.#forward('del', key, options)
-    return this.#write(key, () => undefined)
+    const level = this.#tryPlainLevel(options)
+    if (level === undefined || isAbsent(key)) return this.#forward('del', key, options)
+    return this.#write(level, key, () => undefined)
   }
 
   add(key: unknown, by: unknown = 1, options?: object): Promise<void> {
-    if (!this.#isPlain(options) || isAbsent(key)) return this.#forward('add', key, by, options)
-    return this.#write(key, () => {
-      checkCounterEncoding(this.#deps.db.valueEncoding())
+    const level = this.#tryPlainLevel(options)
+    if (level === undefined || isAbsent(key)) return this.#forward('add', key, by, options)
+    return this.#write(level, key, () => {
+      checkCounterEncoding(level.valueEncoding())
       return checkIncrement(by)
     })
   }
 
+  sublevel(given: unknown, options?: object): unknown {
+    const root = this.#root
+    const sublevel = options === undefined ? this.#trySublevel(given) : undefined
+    let view = sublevel && root.#sublevels?.get(sublevel)
+    if (view !== undefined) return view
+    if (sublevel === undefined || !this.#isLazy)
+      return this.#scope.trackCall(() => this.#forward('sublevel', given, options))
+    view = new LazyTransactionProxy(this.#deps, this.#buffer, this.#scope, { root, sublevel }).tx
+    root.#sublevels ??= new Map()
+    root.#sublevels.set(sublevel, view)
+    this.#scope.proxied ??= new Map()
+    this.#scope.proxied.set(view, sublevel)
+    return view
+  }
+
   #member(name: string | symbol): unknown {
-    if (this.#built === undefined) {
+    // A sublevel keeps its proxy, even once the database has been built.
+    if (name === 'sublevel' && (this.#isLazy || this.#root.#sublevels !== undefined)) return this.sublevel.bind(this)
+    if (this.#root.#built === undefined) {
       if (name === 'get' || name === 'getMany' || name === 'put' || name === 'del' || name === 'add')
         return this[name].bind(this)
       if (name === 'status') return this.#scope.hasEnded ? 'closed' : 'open'
@@ -116,49 +156,65 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
     return Object.getPrototypeOf(built)[method].apply(built, args)
   }
 
-  #isPlain(options: object | undefined): boolean {
-    if (options !== undefined || this.#built !== undefined || this.#scope.hasEnded) return false
-    const { db } = this.#deps
-    return !isTraced() && !hasFunctions(db.hooks.prewrite) && db.listenerCount('write') === 0
+  get #isLazy(): boolean {
+    return this.#root.#built === undefined && !this.#scope.hasEnded
   }
 
-  async #read(key: unknown): Promise<unknown> {
-    const storedKey = this.#keyOf(key)
+  /** Returns the database or sublevel that a call is for, unless the call needs the built database. */
+  #tryPlainLevel(options: { readonly sublevel?: unknown } | undefined): Level | undefined {
+    if (!this.#isLazy || isTraced()) return undefined
+    let level: Level | undefined = this.#level
+    if (options !== undefined)
+      level = this.#root === this && hasOnlySublevel(options) ? this.#trySublevel(options.sublevel) : undefined
+    return isObserved(level) ? undefined : level
+  }
+
+  /** Returns the sublevel of the database that `given` is or stands for. */
+  #trySublevel(given: unknown): Level | undefined {
+    const sublevel = this.#scope.proxied?.get(given) ?? given
+    const isOurs = sublevel instanceof AbstractSublevel && SCOPE in sublevel && sublevel.db === this.#deps.db
+    return isOurs ? (sublevel as unknown as Level) : undefined
+  }
+
+  async #read(level: Level, key: unknown): Promise<unknown> {
+    const storedKey = this.#keyOf(level, key)
     let found: VersionedValue | undefined
     try {
       found = await this.#buffer.get(storedKey)
     } catch (error) {
       throw namingEntry(error)
     }
-    return found && this.#decode(key, found)
+    return found && decode(level, key, found)
   }
 
   /** `changeOf` returns the new value, the amount to add, or undefined to delete the key. */
-  #write(key: unknown, changeOf: () => Uint8Array | number | undefined): Promise<void> {
+  #write(level: Level, key: unknown, changeOf: () => Uint8Array | number | undefined): Promise<void> {
     try {
       const change = changeOf()
-      this.#buffer.write(this.#keyOf(key), change)
+      this.#buffer.write(this.#keyOf(level, key), change)
       return Promise.resolve()
     } catch (error) {
       return this.#scope.track(Promise.reject(namingEntry(error)))
     }
   }
 
-  #keyOf(key: unknown): Key {
-    return keyOf(this.#deps.prefix, this.#deps.db.keyEncoding().encode(key))
-  }
-
-  #decode(key: unknown, { value }: VersionedValue): unknown {
-    const encoding = this.#deps.db.valueEncoding()
-    try {
-      return encoding.decode(formatValue(value, encoding.format))
-    } catch (cause) {
-      throw decodeError(key, cause)
-    }
+  #keyOf(level: Level, key: unknown): Key {
+    const encoding = level.keyEncoding()
+    return keyOf(this.#deps.prefix, level.prefixKey(encoding.encode(key), encoding.format, false))
   }
 
   #build(): Tx {
-    if (this.#built !== undefined) return this.#built
+    this.#built ??= this.#root === this ? this.#buildDatabase() : this.#buildSublevel()
+    return this.#built
+  }
+
+  #buildSublevel(): Tx {
+    const built = (this.#root.#build() as unknown as Level)[RESOLVE](this.#level) as unknown as Tx
+    if (this.#scope.hasEnded) void built.close()
+    return built
+  }
+
+  #buildDatabase(): Tx {
     const { db, createView } = this.#deps
     const built = createView(new TransactionStore(this.#buffer, this.#scope.clock), this.#scope)
     if (this.#scope.hasEnded) void built.close()
@@ -167,9 +223,24 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
     built.hooks.prewrite = db.hooks.prewrite
     built.hooks.newsub = db.hooks.newsub
     this.#scope.relayEvents(built, db)
-    this.#built = built
     return built
   }
+}
+
+function decode(level: Level, key: unknown, { value }: VersionedValue): unknown {
+  const encoding = level.valueEncoding()
+  try {
+    return encoding.decode(formatValue(value, encoding.format))
+  } catch (cause) {
+    throw decodeError(key, cause)
+  }
+}
+
+/** An instance of a class may inherit further options. */
+function hasOnlySublevel(options: object | null): boolean {
+  return (
+    options !== null && Object.getPrototypeOf(options) === Object.prototype && Reflect.ownKeys(options).length === 1
+  )
 }
 
 function isAbsent(argument: unknown): boolean {

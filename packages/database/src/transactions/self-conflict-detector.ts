@@ -1,14 +1,12 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CordilleraError, type Key, keyAfter } from '@cordillera/base'
-import { isUnconditionalAdd, type Mutation } from '@cordillera/ranges'
-import type { TransactionHost } from '@cordillera/router'
-import type { StoreTransactions } from '../store/database-store.js'
+import { isUnconditionalAdd, type Mutation, type Span } from '@cordillera/ranges'
 
 /** The keys that one attempt of a transaction has read through `tx`, and written without it. */
 interface Trace {
   readonly source: object
   readonly written: Set<Key>
-  readonly read: { start: Key; end: Key | null }[]
+  readonly read: Span[]
   /** A timer that the function has started keeps its context, and must not fill `written`. */
   isRunning: boolean
 }
@@ -31,38 +29,28 @@ export function noteWrite(source: object, key: Key): void {
  * `AsyncLocalStorage` tells the function's writes from concurrent ones. Only retries are traced.
  */
 export class SelfConflictDetector {
-  readonly host: TransactionHost
   readonly #source: object
+  readonly #checksReads: boolean
   #attempts = 0
   #trace: Trace | undefined
   #isFound = false
 
-  constructor(host: StoreTransactions, source: object, checksReads: boolean) {
+  constructor(source: object, checksReads: boolean) {
     this.#source = source
-    this.host = {
-      ...host,
-      get: (key, ...rest) => {
-        if (checksReads) this.#trace?.read.push({ start: key, end: keyAfter(key) })
-        return host.get(key, ...rest)
-      },
-      scan: (plan, call) => {
-        if (checksReads) this.#trace?.read.push(plan)
-        return host.scan(plan, call)
-      },
-      count: (plan, call) => {
-        if (checksReads) this.#trace?.read.push(plan)
-        return host.count(plan, call)
-      },
-      commit: (change) =>
-        host.commit(change).then(
-          (version) => {
-            for (const { key } of change.mutations) noteWrite(source, key)
-            return version
-          },
-          (error) => Promise.reject(this.#explain(error, change.mutations)),
-        ),
-      backOff: async (...args) => !this.#isFound && host.backOff(...args),
-    }
+    this.#checksReads = checksReads
+  }
+
+  /** True once {@link explain} has found such a conflict. */
+  get isFound(): boolean {
+    return this.#isFound
+  }
+
+  noteGet(key: Key): void {
+    if (this.#trace !== undefined) this.noteScan({ start: key, end: keyAfter(key) })
+  }
+
+  noteScan(span: Span): void {
+    if (this.#checksReads) this.#trace?.read.push(span)
   }
 
   attempt<Result>(run: () => Promise<Result>): Promise<Result> {
@@ -74,7 +62,8 @@ export class SelfConflictDetector {
     })
   }
 
-  #explain(cause: CordilleraError, mutations: readonly Mutation[]): CordilleraError {
+  /** Returns the error for a commit that has failed. */
+  explain(cause: CordilleraError, mutations: readonly Mutation[]): CordilleraError {
     if (this.#trace === undefined || cause.code !== 'TRANSACTION_CONFLICT') return cause
     const { written, read } = this.#trace
     const wasRead = (key: Key): boolean => read.some(({ start, end }) => key >= start && (end === null || key < end))

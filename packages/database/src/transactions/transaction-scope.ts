@@ -50,6 +50,8 @@ export class TransactionScope {
   readonly batches = new Set<{ readonly length: number }>()
   /** The proxy that the transaction's function gets. */
   tx: object | undefined
+  /** The proxies that stand for sublevels of `origin`, each with its sublevel. */
+  proxied: Map<unknown, object> | undefined
   /** One of the calls had `sync: true`, which then applies to the commit. */
   wantsSync = false
   /** The attempt is over, so `tx` and everything that came from it are closed. */
@@ -79,20 +81,23 @@ export class TransactionScope {
     return call
   }
 
-  /** Tracks all calls of these methods of `target`, which may also throw or return no promise. */
+  /** Tracks all calls of these methods of `target`. */
   trackMethods(target: object, names: readonly string[]): void {
     const methods = target as Record<string, (...args: unknown[]) => unknown>
     for (const name of names) {
       const method = methods[name]!
-      methods[name] = (...args) => {
-        try {
-          const result = method.apply(target, args)
-          return isThenable(result) ? this.track(result) : result
-        } catch (error) {
-          this.#failure ??= { error }
-          throw error
-        }
-      }
+      methods[name] = (...args) => this.trackCall(() => method.apply(target, args))
+    }
+  }
+
+  /** Tracks a call that may also throw or return no promise. */
+  trackCall(call: () => unknown): unknown {
+    try {
+      const result = call()
+      return isThenable(result) ? this.track(result) : result
+    } catch (error) {
+      this.#failure ??= { error }
+      throw error
     }
   }
 

@@ -9,22 +9,24 @@ import {
   keyAfter,
   type Version,
 } from '@cordillera/base'
+import type { ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import {
-  type LockWaiter,
+  type CountPlan,
+  type Isolation,
   runTransaction,
   type TransactionChange,
   type TransactionCounts,
-  type TransactionHost,
   type TransactionView,
 } from '@cordillera/router'
 import { type Fencing, fencingOf } from '../coordination/fencing.js'
 import { LevelError } from '../level/level-error.js'
 import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
 import { idempotencyInTransaction } from '../options/idempotency.js'
-import type { Call, DatabaseStore, StoreTransactions } from '../store/database-store.js'
+import type { Call, DatabaseStore } from '../store/database-store.js'
 import { unlessCancelled, untilAborted } from '../waiting.js'
+import { CallHost } from './call-host.js'
 import { LazyTransactionProxy, type ProxiedDatabase, type TransactionProxyDeps } from './lazy-transaction-proxy.js'
-import { SelfConflictDetector } from './self-conflict-detector.js'
+import { noteWrite, SelfConflictDetector } from './self-conflict-detector.js'
 import { TransactionReader } from './transaction-reader.js'
 import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
 
@@ -60,48 +62,123 @@ export async function transact<Tx extends ProxiedDatabase, Result>(
   counts: TransactionCounts,
 ): Promise<Result> {
   const { isolation = 'serializable', signal, onVersion } = options
-  const { transactions, clock, source } = deps.store
+  const { transactions, source } = deps.store
   if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
   const fencing = fencingOf(options, source)
-  let version = 0
-  const retry = async (cancellation: Cancellation | undefined): Promise<Result> => {
-    const host = hostOf(transactions, fencing, cancellation)
-    let mayHaveCommitted = false
-    let latest: TransactionChange | undefined
-    const commit: TransactionHost['commit'] = async (change) => {
-      assert(!mayHaveCommitted, 'a transaction that may have committed is not repeated')
-      mayHaveCommitted = true
-      latest = change
-      try {
-        // Like any write, a commit waits for earlier reads of its keys.
-        const write = (call?: Call) => host.commit(change, call)
-        version = await deps.afterEarlierReads(change.mutations, cancellation, write, host.releaseLocks)
-        return version
-      } catch (error) {
-        mayHaveCommitted = hasCode(error, 'OUTCOME_UNKNOWN')
-        throw error
-      }
-    }
+  let running!: RunningTransaction<Tx>
+  const result = await untilAborted(signal, (cancellation) => {
+    running = new RunningTransaction(deps, isolation, fencing, cancellation)
+    return deps.track(running.run(run, options.sync, counts))
+  })
+  if (running.version > 0) onVersion?.(running.version)
+  return result
+}
+
+/** One call of `transaction`, with all its attempts. */
+class RunningTransaction<Tx extends ProxiedDatabase> extends CallHost {
+  /** The version of the commit, or 0 without one. */
+  version: Version = 0
+  readonly #deps: TransactionDeps<Tx>
+  readonly #isolation: Isolation
+  readonly #cancellation: Cancellation | undefined
+  readonly #reader: TransactionReader
+  readonly #selfConflicts: SelfConflictDetector
+  #latest: TransactionChange | undefined
+  #mayHaveCommitted = false
+
+  constructor(
+    deps: TransactionDeps<Tx>,
+    isolation: Isolation,
+    fencing: Fencing | undefined,
+    cancellation: Cancellation | undefined,
+  ) {
+    const transactions = deps.store.transactions!
+    super(transactions, fencing, cancellation)
+    this.#deps = deps
+    this.#isolation = isolation
+    this.#cancellation = cancellation
+    // What the reader fetches ahead is no read of the function, so it has a host of its own.
+    this.#reader = new TransactionReader(new CallHost(transactions, undefined, cancellation))
+    this.#selfConflicts = new SelfConflictDetector(deps.store.source, isolation === 'serializable')
+  }
+
+  async run<Result>(
+    run: (tx: Tx) => Result | Promise<Result>,
+    sync: boolean | undefined,
+    counts: TransactionCounts,
+  ): Promise<Result> {
+    const { db, store } = this.#deps
     let scope!: TransactionScope
-    const reader = new TransactionReader(host)
-    const get: TransactionHost['get'] = (key, at, call) => reader.get(key, at, call)
-    const selfConflicts = new SelfConflictDetector({ ...host, get, commit }, source, isolation === 'serializable')
     const act = (view: TransactionView): Promise<Result> => {
-      scope = new TransactionScope(deps.db, clock)
-      return selfConflicts.attempt(() => attempt(deps, view, scope, reader, cancellation, run))
+      scope = new TransactionScope(db, store.clock)
+      return this.#selfConflicts.attempt(() => this.#attempt(view, scope, run))
     }
-    const result = await runTransaction(selfConflicts.host, isolation, act, counts).catch((error) => {
-      throw hasCode(error, 'TRANSACTION_CONFLICT') && latest && hasUnwrittenReads(latest)
-        ? adviseSnapshot(error)
-        : error
-    })
-    if (options.sync || scope.wantsSync) await deps.store.sync?.()
+    let result: Result
+    try {
+      result = await runTransaction(this, this.#isolation, act, counts)
+    } catch (error) {
+      const needsAdvice = hasCode(error, 'TRANSACTION_CONFLICT') && this.#latest && hasUnwrittenReads(this.#latest)
+      throw needsAdvice ? adviseSnapshot(error) : error
+    }
+    if (sync || scope.wantsSync) await store.sync?.()
     scope.emitEvents()
     return result
   }
-  const result = await untilAborted(signal, (cancellation) => deps.track(retry(cancellation)))
-  if (version > 0) onVersion?.(version)
-  return result
+
+  override get(key: Key, at: Version, call?: Call): Promise<VersionedValue | undefined> {
+    this.#selfConflicts.noteGet(key)
+    return this.#reader.get(key, at, call)
+  }
+
+  override scan(plan: ScanPlan, call?: Call): Promise<ScanPage> {
+    this.#selfConflicts.noteScan(plan)
+    return super.scan(plan, call)
+  }
+
+  override count(plan: CountPlan, call?: Call): Promise<number> {
+    this.#selfConflicts.noteScan(plan)
+    return super.count(plan, call)
+  }
+
+  override async commit(change: TransactionChange): Promise<Version> {
+    assert(!this.#mayHaveCommitted, 'a transaction that may have committed is not repeated')
+    this.#mayHaveCommitted = true
+    this.#latest = change
+    const { mutations } = change
+    try {
+      // Like any write, a commit waits for earlier reads of its keys.
+      const write = (call?: Call) => super.commit(change, call)
+      this.version = await this.#deps.afterEarlierReads(mutations, this.#cancellation, write, () => this.releaseLocks())
+    } catch (error) {
+      this.#mayHaveCommitted = hasCode(error, 'OUTCOME_UNKNOWN')
+      throw this.#selfConflicts.explain(error as CordilleraError, mutations)
+    }
+    for (const { key } of mutations) noteWrite(this.#deps.store.source, key)
+    return this.version
+  }
+
+  override async backOff(tries: number, sinceMs: number): Promise<boolean> {
+    return !this.#selfConflicts.isFound && super.backOff(tries, sinceMs)
+  }
+
+  async #attempt<Result>(
+    view: TransactionView,
+    scope: TransactionScope,
+    run: (tx: Tx) => Result | Promise<Result>,
+  ): Promise<Result> {
+    const lazy = new LazyTransactionProxy(this.#deps, view, scope)
+    try {
+      const returned = run(lazy.tx)
+      const result = await (this.#cancellation?.race(Promise.resolve(returned)) ?? returned)
+      if (lazy.isOpen) await unlessCancelled(this.#cancellation, scope.finish())
+      if (lazy.isOpen) return result
+      throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'The transaction was closed before its function ended')
+    } finally {
+      this.#reader.endAttempt()
+      const closing = lazy.close()
+      if (closing !== undefined) await closing
+    }
+  }
 }
 
 /** True if snapshot isolation would check less than this commit does. */
@@ -113,83 +190,4 @@ function hasUnwrittenReads({ reads, mutations }: TransactionChange): boolean {
 function adviseSnapshot(conflict: CordilleraError): CordilleraError {
   const advice = "If the keys that it only reads may change or expire before it commits, pass { isolation: 'snapshot' }"
   return copyError(conflict, `${conflict.message}. ${advice}`)
-}
-
-/**
- * The host of one transaction. `releaseLocks` gives up the keys that it holds in its router's
- * queues.
- */
-export function hostOf(
-  store: StoreTransactions,
-  fencing: Fencing | undefined,
-  cancellation: Cancellation | undefined,
-): StoreTransactions & { releaseLocks(): void } {
-  const own = cancellation === undefined ? store : cancellable(store, cancellation)
-  const { newLockWaiter } = own
-  let lockWaiter: LockWaiter | undefined
-  const host = { ...own, releaseLocks: () => lockWaiter?.release() }
-  if (newLockWaiter !== undefined) {
-    host.newLockWaiter = () => {
-      lockWaiter = newLockWaiter()
-      return lockWaiter
-    }
-  }
-  return fencing === undefined ? host : fenced(host, fencing)
-}
-
-/** A commit brings its own `call`. */
-function cancellable(host: StoreTransactions, cancellation: Cancellation): StoreTransactions {
-  const { newLockWaiter, reserve } = host
-  const call = { cancellation }
-  // A read that has its own cancellation also ends with the transaction.
-  const read = <Result>(ofRead: Call | undefined, start: (call: Call) => Promise<Result>): Promise<Result> => {
-    const own = ofRead?.cancellation
-    if (own === undefined) return start(call)
-    const stopListening = cancellation.onEnd((error) => own.abort(() => error))
-    return start(ofRead!).finally(stopListening)
-  }
-  return {
-    ...host,
-    openSnapshot: () => host.openSnapshot(call),
-    get: (key, at, ofRead) => read(ofRead, (call) => host.get(key, at, call)),
-    scan: (plan, ofRead) => read(ofRead, (call) => host.scan(plan, call)),
-    count: (plan, ofRead) => read(ofRead, (call) => host.count(plan, call)),
-    ...(newLockWaiter && { newLockWaiter: () => newLockWaiter(call) }),
-    ...(reserve && { reserve: (plan) => reserve(plan, call) }),
-  }
-}
-
-/** The snapshot is fenced too, because a transaction that only reads has no commit. */
-function fenced<Host extends StoreTransactions>(host: Host, fencing: Fencing): Host {
-  return {
-    ...host,
-    openSnapshot: () => fencing.openSnapshot(() => host.openSnapshot()),
-    commit: (change: TransactionChange, call?: Call) =>
-      fencing.write((fence) => host.commit({ fence, ...change }, call)),
-  }
-}
-
-async function attempt<Tx extends ProxiedDatabase, Result>(
-  deps: TransactionDeps<Tx>,
-  view: TransactionView,
-  scope: TransactionScope,
-  reader: TransactionReader,
-  cancellation: Cancellation | undefined,
-  run: (tx: Tx) => Result | Promise<Result>,
-): Promise<Result> {
-  const lazy = new LazyTransactionProxy(deps, view, scope)
-  const { tx } = lazy
-  const runToEnd = async (): Promise<Result> => {
-    const returned = await run(tx)
-    if (tx.status === 'open') await scope.finish()
-    return returned
-  }
-  try {
-    const result = await unlessCancelled(cancellation, runToEnd())
-    if (tx.status === 'open') return result
-    throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'The transaction was closed before its function ended')
-  } finally {
-    reader.endAttempt()
-    await lazy.close()
-  }
 }

@@ -3,16 +3,16 @@ import { type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { runTransaction, type TransactionChange, TransactionView, type ViewedValue } from '@cordillera/router'
 import { fencingOf } from '../coordination/fencing.js'
 import { storedValueOf } from '../level/formats.js'
-import { hasFunctions, type Level } from '../level/guarded-level.js'
+import { isObserved, type Level } from '../level/guarded-level.js'
 import { AbortError } from '../level/level-error.js'
 import { parseWriteOptions } from '../options/write-options.js'
 import { type Call, type DatabaseStore, getAt, type WriteOperation } from '../store/database-store.js'
+import { CallHost } from '../transactions/call-host.js'
 import {
   LazyTransactionProxy,
   type ProxiedDatabase,
   type TransactionProxyDeps,
 } from '../transactions/lazy-transaction-proxy.js'
-import { hostOf } from '../transactions/transaction.js'
 import { TransactionScope } from '../transactions/transaction-scope.js'
 import { abort } from '../waiting.js'
 import { lifetimeOf, runChange, type UpdateCall } from './update-call.js'
@@ -99,18 +99,19 @@ export class ReadModifyWriteRound {
       return transactions.openSnapshot(call)
     }
     const fencing = fencingOf(this.#calls[0]!, store.source)
-    const host = hostOf({ ...transactions, openSnapshot }, fencing, this.#cancellation)
+    const host = new CallHost({ ...transactions, openSnapshot }, fencing, this.#cancellation)
+    const send = host.commit.bind(host)
     let version: Version | undefined
-    const commit = async (change: TransactionChange): Promise<Version> => {
+    host.commit = async (change: TransactionChange): Promise<Version> => {
       version = await this.#commit(
         change,
-        () => host.commit(change, { cancellation: this.#cancellation }),
-        host.releaseLocks,
+        () => send(change, { cancellation: this.#cancellation }),
+        () => host.releaseLocks(),
       )
       return version
     }
     // Snapshot isolation would miss that the key has expired, or changed if a hook writes another.
-    await runTransaction({ ...host, commit }, 'serializable', (view) => this.#apply(view))
+    await runTransaction(host, 'serializable', (view) => this.#apply(view))
     return version
   }
 
@@ -231,10 +232,4 @@ export class ReadModifyWriteRound {
       for (const answer of answers) answer?.(mayHaveWritten)
     }
   }
-}
-
-/** True if a hook or a listener would see a `put` on this level. */
-function isObserved(level: Level | null | undefined): boolean {
-  if (!level) return false
-  return hasFunctions(level.hooks.prewrite) || level.listenerCount('write') > 0 || isObserved(level.parent)
 }
