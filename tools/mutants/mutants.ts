@@ -12,6 +12,7 @@ import { logMutants } from './log.js'
 import { multiRangeGetMutants } from './multi-range-gets.js'
 import type { Mutant } from './mutant.js'
 import { placementMutants } from './placement.js'
+import { pointCacheMutants } from './point-cache.js'
 import { raftCoreMutants } from './raft-core.js'
 import { rangeMutants } from './range.js'
 import { regressionMutants } from './regressions.js'
@@ -41,6 +42,7 @@ export const mutants: readonly Mutant[] = [
   ...regressionMutants,
   ...roundTripMutants,
   ...rowCacheMutants,
+  ...pointCacheMutants,
   ...slowReadMutants,
   ...snapshotReadMutants,
   ...staleReadMutants,

@@ -54,10 +54,7 @@ export interface NodeConfig {
   readonly unfinishedRepair?: RepairedPart | undefined
   /** For `doctor`. */
   readonly lastFailure?: LastFailure | undefined
-  readonly state?: Pick<
-    StateStoreOptions,
-    'flushPartBytesMax' | 'memoryBytesMax' | 'cachedMemtablesMax' | 'rowCacheBudget'
-  >
+  readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax' | 'rowCacheBudget'>
   /** The data that may wait for the links to all other nodes. */
   readonly backlogBytesMax?: number | undefined
   readonly router?: Pick<RouterOptions, 'limits' | 'budget'>

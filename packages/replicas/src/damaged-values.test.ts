@@ -65,7 +65,8 @@ describe('a value that one of three replicas cannot read', () => {
   it('makes the leader step down and enter quarantine', async () => {
     const { stores, descriptor } = await withFlushed(3, (of) => [keyIn(of, 'bad')])
     const bad = keyIn(descriptor, 'bad')
-    const { version } = { version: versionIn(await stores.execute(readOf(descriptor, bad))) }
+    // A read from the leader would leave the intact row in its cache.
+    const { version } = stores.stores.get(2)!.stateStore.get(bad)!
     const { replicas, fatal } = stores.stores.get(1)!
     await damage(stores, 1, bad)
     // The other replicas check the condition. This one must not.

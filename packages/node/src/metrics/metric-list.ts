@@ -103,7 +103,7 @@ export const NODE_METRICS = [
   counter('row_cache_misses_total', 'Pages of scans that the row cache lacked', stateStat('rowCacheMisses')),
   gauge(
     'row_cache_bytes',
-    'Memory of the rows that are cached for scans',
+    'Memory of the rows that are cached for reads',
     ({ stateStore }) => stateStore.rowCacheBytes,
   ),
   gauge('safe_point_age_seconds', 'Time from the oldest readable version to the newest one', safePointAgeSeconds),

@@ -80,7 +80,7 @@ export interface DiskImage {
 const LOG_CACHE_BYTES_MAX = 16 << 10
 /** Small, so that nodes often crash in the middle of a flush. */
 const FLUSH_PART_BYTES_MAX = 1 << 10
-/** Room for a few pages, so that scans often evict some. */
+/** Room for a few pages and segments, so that reads often evict some. */
 const ROW_CACHE_BYTES_MAX = 4 << 10
 /** Zeroing a large segment in advance would cost more real time than most runs take. */
 const PREPARE_AFTER_MS = 2 ** 31
@@ -206,11 +206,8 @@ export class SimulatedNode {
           ...(checks ? { cacheBytesMax: LOG_CACHE_BYTES_MAX } : { prepareAfterMs: PREPARE_AFTER_MS }),
         },
         state: {
-          ...(checks && {
-            flushPartBytesMax: FLUSH_PART_BYTES_MAX,
-            rowCacheBudget: new RowCacheBudget(ROW_CACHE_BYTES_MAX),
-          }),
-          ...(this.#options.slowReadMsMax && { cachedMemtablesMax: 0 }),
+          ...(checks && { flushPartBytesMax: FLUSH_PART_BYTES_MAX }),
+          ...((checks || this.#options.slowReadMsMax) && { rowCacheBudget: new RowCacheBudget(ROW_CACHE_BYTES_MAX) }),
         },
         release: this.release,
         finalizeAfterMs: this.#options.finalizeAfterMs,

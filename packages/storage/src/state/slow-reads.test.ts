@@ -6,6 +6,7 @@ import { expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'
 import { dataKey } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
+import { RowCacheBudget } from './row-cache/row-cache-budget.js'
 import { StateStore } from './state-store.js'
 
 const descriptor: Descriptor = {
@@ -20,7 +21,9 @@ const descriptor: Descriptor = {
 async function open() {
   const clock = new ManualClock()
   const engine = new MemoryEngine({ clock, writeDelayMs: 5 })
-  const memory = { cachedMemtablesMax: 0, memoryBytesMax: 1 << 20, budget: new MemoryBudget(clock, 48 << 20) }
+  // Without memory for memtables, only reads fill this cache.
+  const rowCacheBudget = new RowCacheBudget(32 << 10)
+  const memory = { memoryBytesMax: 0, rowCacheBudget, budget: new MemoryBudget(clock, 48 << 20) }
   const store = await clock.run(
     StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger, ...memory }),
   )
@@ -44,7 +47,7 @@ it('serves a hot key from memory, until a flush replaces it', async () => {
     await versionOf(store.read(`cold${i}`))
     expect(store.read('a')).toMatchObject({ version: 10 })
   }
-  expect(store.read('cold0')).toBeInstanceOf(Promise)
+  expect(store.read('cold100')).toBeInstanceOf(Promise)
   await clock.run(write(['a'], 20))
   expect(await versionOf(store.read('a'))).toBe(20)
 })

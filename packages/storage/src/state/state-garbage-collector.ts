@@ -27,7 +27,7 @@ export class StateGarbageCollector {
   async supersededThrough(span: Span): Promise<Version> {
     const { memtables, history } = this.#deps
     let newest = 0
-    for (const key of memtables.unflushedKeys(span)) newest = Math.max(newest, memtables.get(key)?.version ?? 0)
+    for (const key of memtables.unflushedKeys(span)) newest = Math.max(newest, memtables.find(key)?.version ?? 0)
     return Math.max(newest, await this.#deps.reads.track(history.endIn(span)))
   }
 

@@ -185,7 +185,7 @@ export class ChangeLog implements RecordedChanges {
     if (spans === before?.spans) return
     for (const added of subtractSpans(spans, before?.spans ?? [])) {
       for (const key of memtables.unflushedKeys(added)) {
-        const expiresAt = memtables.get(key)?.expiresAt
+        const expiresAt = memtables.find(key)?.expiresAt
         if (expiresAt !== undefined) recentExpiries.add(key, expiresAt)
       }
     }

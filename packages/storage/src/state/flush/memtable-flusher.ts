@@ -36,6 +36,7 @@ import { NO_SLOT, type Slot, type VersionChainTable } from '../memtable/version-
 import { type MvccHistory, putHistory } from '../mvcc-history.js'
 import { type LiveRecord, tombstone } from '../records.js'
 import { type ReplicaCatalog, type ReplicaState, takeChangedMetadata } from '../replica-catalog.js'
+import type { PointCache } from '../row-cache/point-cache.js'
 import type { DirtyReplicaTracker } from './dirty-replica-tracker.js'
 import { divideFlush, type FlushPart } from './flush-parts.js'
 import { fetchReplaced, findGap, getFirstReplaced, getReplaced, NO_GAP, type ReplacedValue } from './replaced-values.js'
@@ -46,6 +47,8 @@ import { fetchReplaced, findGap, getFirstReplaced, getReplaced, NO_GAP, type Rep
  */
 const SLICE_ENTRIES = 256
 const SLICE_BYTES = 256 << 10
+/** Copying rows to the point cache is much quicker than writing them, so its slices are larger. */
+const CACHING_SLICE_BYTES = 2 << 20
 /**
  * While writes wait for a flush, its slices may take up to this long. That is one tick, so Raft's
  * heartbeats still leave in time.
@@ -72,6 +75,7 @@ export interface StoreDeps {
   readonly background: BackgroundTimeBudget
   readonly catalog: ReplicaCatalog
   readonly memtables: MemtableList
+  readonly points: PointCache
   readonly pending: DirtyReplicaTracker
   readonly writer: EngineWriteQueue
   readonly reads: InFlightReadTracker
@@ -93,6 +97,8 @@ interface PartBatch {
   /** Kept out of `batch` until the previous part is written, so the engine can reuse its memory. */
   readonly metadata: [key: Key, bytes: Uint8Array][]
   readonly slots: readonly SlotList[]
+  /** The hashes of the keys in `slots` that were put into `batch`, in the same order. */
+  readonly hashes: number[]
   /** Keys whose previous value is unreadable but may still be needed. */
   readonly lost: Superseded[]
   /** Keys whose previous value must still be fetched, because the engine is slow or `batch` full. */
@@ -297,6 +303,7 @@ export class MemtableFlusher implements FlushControl {
         if (replica !== undefined) replica.flushedIndex = appliedIndex
       }
       this.#stats.historyFlushed += part.historyCount
+      await this.#updatePointCache(part, memtable.writes)
     }
     this.#stats.flushes++
     this.#stats.bytesFlushed += bytes
@@ -318,10 +325,11 @@ export class MemtableFlusher implements FlushControl {
       return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, metadataChecksum }
     })
     return {
-      batch: engine.batch(),
+      batch: engine.batch({ isFlush: true }),
       records,
       metadata,
       slots,
+      hashes: [],
       lost: [],
       unread: { overwritten: [], deleted: [] },
       gap: NO_GAP,
@@ -397,6 +405,7 @@ export class MemtableFlusher implements FlushControl {
       for (const slot of list) {
         const key = writes.keyOf(slot)
         const { version, value, expiresAt } = writes.writeOf(slot, key)
+        part.hashes.push(memtables.hashOf(key))
         const oldest = safePoint.at(key)
         if (version > oldest) bytes += this.#putHistory(part, writes, slot, key, oldest)
         if (value === undefined) {
@@ -418,6 +427,26 @@ export class MemtableFlusher implements FlushControl {
         await this.#endSlice()
         sliceStartMs = clock.now()
         bytesMin = FLUSH_SPEED_RATIO * (memtables.unflushedBytes - before)
+      }
+    }
+  }
+
+  /** Call after the part is written. Until the memtable is dropped, it hides the older rows. */
+  async #updatePointCache({ slots, hashes }: PartBatch, writes: VersionChainTable): Promise<void> {
+    const { memtables, points } = this.#deps
+    let row = 0
+    let bytes = 0
+    for (const list of slots) {
+      for (const slot of list) {
+        const hash = hashes[row++]!
+        if (!points.wantsFlushed(hash)) continue
+        const key = writes.keyOf(slot)
+        points.put(key, hash, valueOfWrite(writes.writeOf(slot, key)))
+        memtables.trim()
+        bytes += ENTRY_OVERHEAD_BYTES + key.length + writes.valueLengthOf(slot)
+        if (bytes < CACHING_SLICE_BYTES) continue
+        bytes = 0
+        await this.#endSlice()
       }
     }
   }
@@ -453,9 +482,9 @@ export class MemtableFlusher implements FlushControl {
   }
 
   #flushedValue(part: PartBatch, key: Key): ReplacedValue | 'unread' {
-    const { memtables, engine } = this.#deps
-    const cached = memtables.flushed(key)
-    if (cached !== undefined) return valueOfWrite(cached)
+    const { points, engine } = this.#deps
+    const cached = points.find(key, points.hashOf(key))
+    if (cached !== 'uncached') return cached
     if (engine.isSlow || part.historyBytes >= this.#partBytesMax) return 'unread'
     try {
       return getReplaced(engine, key)

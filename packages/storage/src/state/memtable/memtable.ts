@@ -1,15 +1,5 @@
 import { assert, type Key, type RangeId, type Version } from '@cordillera/base'
-import {
-  clipSpans,
-  type Descriptor,
-  joinSpans,
-  type KeySpan,
-  MvccWrite,
-  type SafePoint,
-  type Span,
-  spanAt,
-  spansOverlap,
-} from '@cordillera/ranges'
+import { type Descriptor, type MvccWrite, type SafePoint, type Span, spansOverlap } from '@cordillera/ranges'
 import { SpanSizeSample } from '../span-size-sample.js'
 import { SortedRuns } from './sorted-runs.js'
 import { hashOf, NO_SLOT, type Slot, VersionChainTable } from './version-chain-table.js'
@@ -20,10 +10,6 @@ export const ENTRY_OVERHEAD_BYTES = 96
 const OVERWRITES_PER_PRUNE = 64
 /** A memtable may pin this much of the log without counting it. */
 const PINNED_BYTES_FREE = 4 << 20
-/** Bounds the cost of dropping a span. Further spans are joined, which only causes cache misses. */
-const DROPPED_SPANS_MAX = 256
-/** Above all keys, because each character of a key is a byte. */
-const END_OF_KEYS: Key = '\u0100'
 
 /**
  * The writes between two flushes, including all versions visible at or above the safe point.
@@ -34,7 +20,7 @@ const END_OF_KEYS: Key = '\u0100'
 export class Memtable {
   readonly writes: VersionChainTable
   /** Counts the first write of each key. */
-  sizes = new SpanSizeSample()
+  readonly sizes = new SpanSizeSample()
   readonly #hashSeed: number
   readonly #orders = new Map<Descriptor, KeyOrder>()
   #bytes = 0
@@ -42,8 +28,6 @@ export class Memtable {
   #distinctBytes = 0
   #newestVersion: Version = 0
   #overwrites = 0
-  /** A span list of the keys for which this cache may be stale. */
-  #dropped: readonly KeySpan[] = []
 
   /** Takes ownership of `writes`, which must be empty. */
   constructor(hashSeed: number, writes = new VersionChainTable()) {
@@ -126,46 +110,6 @@ export class Memtable {
       else lists.push(slots)
     }
     return byRange
-  }
-
-  /** Drops the key order and older versions. Only point reads work afterwards. */
-  convertToCache(): void {
-    this.#orders.clear()
-    this.sizes = new SpanSizeSample()
-    const { writes } = this
-    for (let slot = writes.nextNewest(NO_SLOT); slot !== NO_SLOT; slot = writes.nextNewest(slot)) writes.dropOlder(slot)
-  }
-
-  /** Marks a span of a cache as stale. Its entries stay, because finding them takes too long. */
-  drop({ start, end }: Span): void {
-    this.#dropped = joinSpans([...this.#dropped, { start, end: end ?? END_OF_KEYS }], DROPPED_SPANS_MAX)
-  }
-
-  isDropped(key: Key): boolean {
-    return this.#dropped.length > 0 && spanAt(this.#dropped, key) !== undefined
-  }
-
-  /** True if `later`, which is not a cache yet, has writes of a range that overlaps a dropped span. */
-  wouldHide(later: Memtable): boolean {
-    if (this.#dropped.length === 0) return false
-    return [...later.#orders.keys()].some((descriptor) => clipSpans(this.#dropped, descriptor).length > 0)
-  }
-
-  /** Copies in the values of a later memtable. Both must already be caches. */
-  absorb(later: Memtable): void {
-    const { writes } = later
-    for (let slot = writes.nextNewest(NO_SLOT); slot !== NO_SLOT; slot = writes.nextNewest(slot)) {
-      const key = writes.keyOf(slot)
-      const hash = hashOf(key, this.#hashSeed)
-      const before = this.writes.find(key, hash)
-      // With only its value as the source, a small write is copied and frees the other's slab.
-      const { version, value, expiresAt } = writes.writeOf(slot, key)
-      const write = MvccWrite.of(key, version, value, undefined, expiresAt)
-      if (before === NO_SLOT) this.writes.add(key, hash, write)
-      else this.writes.replace(before, write)
-    }
-    this.#bytes += later.#bytes
-    this.#pinnedBytes += later.#pinnedBytes
   }
 
   /** Keeps the previous version if a snapshot may still need it. */

@@ -64,9 +64,9 @@ class TableAndModel {
 
   check(): void {
     const found = new Map<Key, unknown[]>()
-    for (let slot = this.table.nextNewest(NO_SLOT); slot !== NO_SLOT; slot = this.table.nextNewest(slot)) {
-      const key = this.table.keyOf(slot)
-      expect(this.table.find(key, this.#hashOf(key))).toBe(slot)
+    for (const key of this.#twin.keys()) {
+      const slot = this.table.find(key, this.#hashOf(key))
+      expect(this.table.keyOf(slot)).toBe(key)
       found.set(key, this.#versionsOf(slot, key))
     }
     expect(found).toEqual(this.#twin)

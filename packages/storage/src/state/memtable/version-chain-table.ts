@@ -166,15 +166,6 @@ export class VersionChainTable {
     }
   }
 
-  /** Iterates over each key's newest write. Starts and ends with {@link NO_SLOT}. */
-  nextNewest(before: Slot): Slot {
-    const fields = this.#fields
-    const keyLength = before === NO_SLOT ? 0 : fields[2 * before + KEY_LENGTH]!
-    let slot = before === NO_SLOT ? 0 : before + HEADER_UNITS + Math.ceil(keyLength / UNIT_BYTES)
-    while (slot < this.#end && fields[2 * slot + KEY_LENGTH] === NOT_NEWEST) slot += HEADER_UNITS
-    return slot < this.#end ? slot : NO_SLOT
-  }
-
   versionOf(slot: Slot): Version {
     return this.#versions[slot]!
   }
