@@ -6,6 +6,7 @@ import { containmentMutants } from './containment.js'
 import { coordinationMutants } from './coordination.js'
 import { counterMutants } from './counter.js'
 import { dedupMutants } from './dedup.js'
+import { directReadMutants } from './direct-reads.js'
 import { etcdMutants } from './etcd.js'
 import { etcdKvMutants } from './etcd-kv.js'
 import { logMutants } from './log.js'
@@ -38,6 +39,7 @@ export const mutants: readonly Mutant[] = [
   ...counterMutants,
   ...strictSerializabilityMutants,
   ...multiRangeGetMutants,
+  ...directReadMutants,
   ...spanHoldMutants,
   ...regressionMutants,
   ...roundTripMutants,

@@ -23,7 +23,7 @@ export const spanHoldMutants: readonly Mutant[] = [
   {
     name: 'scan-outlives-its-hold',
     ...refused,
-    find: 'isBelowSafePoint(request, shared.stateStore)',
+    find: 'isBelowSafePoint(request, this.#replica.shared.stateStore)',
     put: 'request.at < 0',
   },
   {

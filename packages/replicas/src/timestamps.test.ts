@@ -133,7 +133,7 @@ describe('two reads at one timestamp agree', () => {
     expect(await stores.execute({ kind: 'read', ...read, keys: [key, held.end] })).toMatchObject(expired)
     expect(await stores.execute(scan)).toMatchObject({ entries: [{ key }] })
     expect(await stores.execute({ ...scan, end: `${held.end}z` })).toMatchObject(expired)
-    vi.spyOn(leader.stateStore, 'scan').mockImplementationOnce(async () => {
+    vi.spyOn(leader.stateStore, 'readPage').mockImplementationOnce(async () => {
       leader.stateStore.advanceSafePoint(SafePoint.of(at + 1))
       return { entries: [], more: false }
     })

@@ -25,13 +25,14 @@ const FAULTS_BY_PROFILE = {
 /**
  * Derives options from a seed. The `swarm` profile enables a random half of all fault kinds (Groce
  * et al., "Swarm Testing", ISSTA 2012). `upgrade` adds a rolling upgrade to that. `locks`,
- * `etcd` and `counters` have only their own clients. The other profiles enable one family each.
+ * `etcd` and `counters` have only their own clients. `lone` starts with one node. The other profiles enable one family each.
  */
 export function drawOptions(seed: number, profile: Profile): SeedOptions {
   if (profile === 'upgrade') return withUpgrade(drawOptions(seed, 'swarm'))
   if (profile === 'locks') return withLocks(drawOptions(seed, 'calm'))
   if (profile === 'etcd') return withEtcd(drawOptions(seed, 'swarm'))
   if (profile === 'counters') return withCounters(drawOptions(seed, 'swarm'))
+  if (profile === 'lone') return withLoneNode(drawOptions(seed, 'calm'))
   // This source is separate from the run's, so drawing a new option does not disturb the run.
   const random = new SeededRandom(seed + 2 ** 40)
   const between = (min: number, max: number): number => min + random.below(max - min + 1)
@@ -218,6 +219,28 @@ function withCounters({ seed, faults, delays, log, state, workload, ...swarm }: 
     state,
     ...(swarm.sharedClients && { sharedClients: 1 }),
     ...(swarm.slowReadMsMax && { slowReadMsMax: swarm.slowReadMsMax }),
+  }
+}
+
+/**
+ * One node, which reads directly, and whose faults leave its only copy intact. In every third run,
+ * two more join, so that direct reads must end while the clients go on.
+ */
+function withLoneNode(calm: SeedOptions): SeedOptions {
+  const random = new SeededRandom(calm.seed + 2 ** 35)
+  const late = calm.seed % 3 === 0 ? 2 : 0
+  const kinds = [...PROCESS_FAULTS, 'power-loss', 'stall', 'slow-disk', 'state-stall', 'split', 'merge']
+  if (late > 0) kinds.push('transfer', 'isolate')
+  const drawn = kinds.filter(() => random.below(2) === 0)
+  return {
+    ...calm,
+    profile: 'lone',
+    nodes: 1,
+    late,
+    faultsMs: late > 0 ? calm.faultsMs : 6_000,
+    faults: { ...calm.faults, frequencies: Object.fromEntries(drawn.map((kind) => [kind, 1 + random.below(3)])) },
+    workload: { ...calm.workload, clients: 2 },
+    order: { clients: 4 },
   }
 }
 

@@ -25,7 +25,10 @@ function refused(reason: RefusedReply['reason'], leader = 0, descriptors: Descri
 }
 
 /** A client on node 1 whose requests the test answers. */
-function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs = 0, arrivals = (): number => 0 } = {}) {
+function setUp(
+  descriptors = [systemRange([1, 2, 3])],
+  { self = 1, roundTripMs = 0, arrivals = (): number => 0, issueAlone = (): Version => 0 } = {},
+) {
   const clock = new ManualClock()
   const requests: {
     node: NodeId
@@ -64,6 +67,7 @@ function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs =
     ranges,
     clock,
     arrivals,
+    issueAlone,
     systemReplica: () => ({ replicaId: 1, term: 4 }),
     onSafePoint: (safePoint) => safePoints.push(safePoint.highest),
     onSilent: () => silences.push(clock.now()),
@@ -531,4 +535,13 @@ describe('snapshots', () => {
     expect(s.snapshots.size).toBe(0)
     expect(s.snapshots.report()).toMatchObject({ hasSnapshots: false })
   })
+})
+
+it('a timestamp of the local oracle never overtakes a request in flight', () => {
+  const { client, sent } = setUp([systemRange([1])], { issueAlone: () => 50 })
+  client.request({ claim: () => ({ count: 1, grant: () => {}, release: () => {} }) })
+  const request = sent(0)
+  expect(client.tryIssue(2)).toBe(0)
+  request.answer(10)
+  expect([client.tryIssue(2), client.newestKnown]).toEqual([50, 51])
 })

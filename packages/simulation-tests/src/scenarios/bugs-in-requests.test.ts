@@ -45,7 +45,7 @@ function total(metric: 'internal_errors_total' | 'replicas_quarantined'): number
 
 it.each([
   ['reading a key', StateStore.prototype, 'read', get],
-  ['scanning', StateStore.prototype, 'scan', scan],
+  ['scanning', StateStore.prototype, 'readPage', scan],
   ['encoding a write', WriteBlockBuilder.prototype, 'put', put],
 ])('a bug in %s fails only the calls that meet it', async (_, prototype, method, call) => {
   plantBug(prototype, method)

@@ -7,7 +7,7 @@ import { checkLinearizable } from '../checkers/linearizability.js'
 import type { Operation } from '../checkers/operation.js'
 import type { OptionsOf } from '../read-options.js'
 import type { SimulatedCluster } from '../simulated-cluster.js'
-import { FULL_SCAN, get, PREFIX, put, seenOf } from './requests.js'
+import { FULL_SCAN, get, PREFIX, put, scanAll, seenOf } from './requests.js'
 import { type Caller, type Machine, Workload } from './workload.js'
 
 export const OPENING_BALANCE = 100
@@ -89,7 +89,7 @@ export class BankWorkload extends Workload {
   /** Reads all accounts at one snapshot and checks their sum. */
   async #audit(client: number, machine: Machine, deadlineMs: number): Promise<readonly Account[] | undefined> {
     const invokedAt = this.historyTime()
-    const page = await this.attemptOn(machine, (node) => node.router.scan(FULL_SCAN, deadlineMs))
+    const page = await this.attemptOn(machine, (node) => scanAll(node, FULL_SCAN, deadlineMs))
     if (page instanceof Error) return undefined
     const returnedAt = this.historyTime()
     const entries = new Map(page.entries.map((entry) => [entry.key, entry]))

@@ -5,7 +5,7 @@ import { runTransaction, type TransactionHost } from '@cordillera/router'
 import { oneOf, sample } from '@cordillera/simulator'
 import { type Call, checkStrictSerializable } from '../checkers/strict-serializability.js'
 import type { SimulatedCluster } from '../simulated-cluster.js'
-import { FULL_SCAN, get, PREFIX, put, seenOf, transactionHost, type VersionedText } from './requests.js'
+import { FULL_SCAN, get, PREFIX, put, scanAll, seenOf, transactionHost, type VersionedText } from './requests.js'
 import { type Caller, Workload } from './workload.js'
 
 /** It also bounds the TTLs, so that values expire between one race and the next. */
@@ -104,7 +104,7 @@ export class StrictSerializabilityWorkload extends Workload {
 
   async #scan(): Promise<void> {
     const call = this.#begin('scan')
-    const page = await this.#attempt(({ router }, deadlineMs) => router.scan(FULL_SCAN, deadlineMs))
+    const page = await this.#attempt((node, deadlineMs) => scanAll(node, FULL_SCAN, deadlineMs))
     if (page instanceof Error || page.more) return
     for (const key of [...KEYS, COUNTER]) this.#note(call, key, seenOf(page.entries.find((entry) => entry.key === key)))
     this.#end(call, page.at)

@@ -31,5 +31,16 @@ export const FAULT_KINDS = [
 export type FaultKind = (typeof FAULT_KINDS)[number]
 
 /** A profile selects the kinds of faults and of clients. See `drawOptions`. */
-export const PROFILES = ['calm', 'network', 'disk', 'crash', 'swarm', 'upgrade', 'locks', 'etcd', 'counters'] as const
+export const PROFILES = [
+  'calm',
+  'network',
+  'disk',
+  'crash',
+  'swarm',
+  'upgrade',
+  'locks',
+  'etcd',
+  'counters',
+  'lone',
+] as const
 export type Profile = (typeof PROFILES)[number]
