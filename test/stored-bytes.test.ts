@@ -126,6 +126,7 @@ const CASES = ENCODINGS.flatMap((encoding) =>
     const isJunk = typeof create() !== 'string' && bytesOf(create()) === undefined
     const isRefused =
       sample === 'promise' ||
+      (encoding.name === 'json' && /DataView|ArrayBuffer|resembles a view/.test(sample)) ||
       (/hex|base64/.test(encoding.name) && /surrogate/.test(sample)) ||
       (encoding.name.startsWith('unchanged') &&
         (isJunk || (encoding.name.endsWith('utf8') && /not UTF-8/.test(sample))))
