@@ -1,6 +1,7 @@
 // biome-ignore-all lint/suspicious/noExplicitAny: a parent may have any key and value types.
 
 import { AbstractSublevel } from 'abstract-level'
+import { withIterators } from './iterators/iterator-methods.js'
 import { withBatchLimits } from './level/batch-limits.js'
 import { guarded, type Level } from './level/guarded-level.js'
 import { withNotOpenErrors } from './level/not-open.js'
@@ -25,7 +26,7 @@ export interface Root extends Level {
 }
 
 const Guarded: new (parent: any, name: string, options: object) => { readonly db: Root } = guarded(
-  withNotOpenErrors(withBatchLimits(AbstractSublevel<any, any, any, any>)),
+  withIterators(withNotOpenErrors(withBatchLimits(AbstractSublevel<any, any, any, any>))),
 )
 
 /**

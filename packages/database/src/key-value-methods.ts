@@ -1,6 +1,6 @@
 import type { AbstractBatchOptions, AbstractIteratorOptions } from 'abstract-level'
 import type { ObserveOptions, Observer, Session, SessionOptions } from './coordination/session.js'
-import type { EntryIterator } from './iterators/database-iterator.js'
+import type { EntryIterator } from './iterators/entry-iterator.js'
 import type { Encoded, Fixed, KeyEncoded, Operation, Typed, TypedOperation, ValueEncoded } from './level/call-types.js'
 import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
 import type { EntryOptions } from './options/database-options.js'

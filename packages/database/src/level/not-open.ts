@@ -14,9 +14,6 @@ interface Openable {
 
 const TRANSACTION_ENDED = 'The transaction has ended. Its function must await all work that uses tx'
 
-const READS = ['next', 'nextv', 'all'] as const
-type Reader = Record<(typeof READS)[number], (...args: unknown[]) => Promise<unknown>>
-
 /** The members of `abstract-level` that can report a database that is not open. */
 interface Inherited extends Openable {
   readonly hooks: { readonly postopen: { readonly noop: boolean; run(options: unknown): unknown } }
@@ -32,9 +29,6 @@ interface Inherited extends Openable {
   batch(...args: unknown[]): unknown
   getSync(key: unknown, options: unknown): unknown
   snapshot(options: unknown): unknown
-  iterator(options: unknown): Reader
-  keys(options: unknown): Reader
-  values(options: unknown): Reader
 }
 
 /** The error for a call on a database or sublevel that is not open. It says why. */
@@ -55,7 +49,7 @@ function failureOf(level: Openable): unknown {
 }
 
 /** While a database opens, `abstract-level` defers a call, and then makes it again. */
-function isShut({ status }: Openable): boolean {
+export function isShut({ status }: Openable): boolean {
   return status !== 'open' && status !== 'opening'
 }
 
@@ -108,7 +102,7 @@ export function withNotOpenErrors<Base extends new (...args: any[]) => object>(b
     override batch(...args: unknown[]): unknown {
       if (args.length === 0) {
         requireOpen(this)
-        return explainLateCalls(this, super.batch(), 'LEVEL_BATCH_NOT_OPEN', ['write'], ['put', 'del', 'add', 'clear'])
+        return explainLateCalls(this, super.batch())
       }
       if (this.status === 'open') return super.batch(...args)
       // Unlike other deferred calls, a batch would not come through here again.
@@ -125,18 +119,6 @@ export function withNotOpenErrors<Base extends new (...args: any[]) => object>(b
       requireOpen(this)
       return super.snapshot(options)
     }
-
-    override iterator(options: unknown): Reader {
-      return explainReads(this, () => super.iterator(options))
-    }
-
-    override keys(options: unknown): Reader {
-      return explainReads(this, () => super.keys(options))
-    }
-
-    override values(options: unknown): Reader {
-      return explainReads(this, () => super.values(options))
-    }
   }
   return NotOpenErrorMixin as unknown as Base
 }
@@ -145,43 +127,28 @@ function requireOpen(level: Openable): void {
   if (level.status !== 'open') throw notOpen(level)
 }
 
-/** If a database fails to open, its waiting iterators would only report that they are closed. */
-function explainReads(level: Openable, create: () => Reader): Reader {
-  if (isShut(level)) throw notOpen(level)
-  const iterator = create()
-  if (level.status === 'open') return explainLateCalls(level, iterator, 'LEVEL_ITERATOR_NOT_OPEN', READS)
-  const explain = (error: LevelError): never => {
-    const hasFailed = error.code === 'LEVEL_ITERATOR_NOT_OPEN' && failureOf(level) !== undefined
-    throw hasFailed && isShut(level) ? notOpen(level) : error
-  }
-  for (const name of READS) {
-    const read = iterator[name]
-    iterator[name] = (...args) => read.apply(iterator, args).catch(explain)
-  }
-  return iterator
+/** The error for a read of a closed iterator. It says so if the database has failed to open. */
+export function iteratorNotOpen(level: Openable): LevelError {
+  if (level[SCOPE]?.hasEnded) return new LevelError('LEVEL_ITERATOR_NOT_OPEN', TRANSACTION_ENDED)
+  if (isShut(level) && failureOf(level) !== undefined) return notOpen(level)
+  return new LevelError('LEVEL_ITERATOR_NOT_OPEN', 'Iterator is not open: cannot read after close()')
 }
 
-/** After its transaction, an iterator or a chained batch would only report that it is closed. */
-function explainLateCalls<Resource>(
-  level: Openable,
-  resource: Resource,
-  code: string,
-  rejecting: readonly string[],
-  throwing: readonly string[] = [],
-): Resource {
+/** After its transaction, a chained batch would only report that it is closed. */
+function explainLateCalls<Batch>(level: Openable, batch: Batch): Batch {
   const scope = level[SCOPE]
-  if (scope === undefined) return resource
-  const methods = resource as Record<string, (...args: unknown[]) => unknown>
-  for (const name of [...rejecting, ...throwing]) {
+  if (scope === undefined) return batch
+  const methods = batch as Record<string, (...args: unknown[]) => unknown>
+  for (const name of ['write', 'put', 'del', 'add', 'clear']) {
     const method = methods[name]!
     methods[name] = (...args) => {
-      if (!scope.hasEnded) return method.apply(resource, args)
-      const error = new LevelError(code, TRANSACTION_ENDED)
-      if (throwing.includes(name)) throw error
+      if (!scope.hasEnded) return method.apply(batch, args)
+      const error = new LevelError('LEVEL_BATCH_NOT_OPEN', TRANSACTION_ENDED)
+      if (name !== 'write') throw error
       return scope.track(Promise.reject(error))
     }
   }
-  return resource
+  return batch
 }
 
 /**

@@ -7,12 +7,12 @@ export const ENCODED_PREFIX = 'cordillera:prefix'
 
 /** Encoded range options. `gte` and `lte` take precedence over `gt` and `lt`. */
 export interface RangeBounds {
-  readonly gt?: Formatted
-  readonly gte?: Formatted
-  readonly lt?: Formatted
-  readonly lte?: Formatted
+  readonly gt?: Formatted | undefined
+  readonly gte?: Formatted | undefined
+  readonly lt?: Formatted | undefined
+  readonly lte?: Formatted | undefined
   /** The span of the option `prefix`, with the prefix of its sublevel. It narrows the bounds. */
-  readonly [ENCODED_PREFIX]?: Span
+  readonly [ENCODED_PREFIX]?: Span | undefined
 }
 
 export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {

@@ -1,6 +1,6 @@
 import { ignoreCoded, mapLimited, type Version } from '@cordillera/base'
 import { type KeySpan, occupiedParts, type ScanBounds } from '@cordillera/ranges'
-import { ScanPageReader } from '../iterators/scan-page-reader.js'
+import { PAGE_BYTES_MAX, type PageSource, ScanPageReader } from '../iterators/scan-page-reader.js'
 import type { DatabaseStore } from './database-store.js'
 
 export type ClearedStore = Pick<DatabaseStore, 'checkWritable' | 'splitByRange' | 'scan' | 'write'>
@@ -33,10 +33,13 @@ export async function clearSpan(store: ClearedStore, plan: ClearPlan): Promise<v
   let left = limit < 0 ? Number.POSITIVE_INFINITY : limit
   let unstarted = span
   const readers = new Set<ScanPageReader>()
+  const keys: PageSource = {
+    read: async (start, end, limit) =>
+      store.scan({ start, end, reverse, values: false, limit, bytesMax: PAGE_BYTES_MAX, at: await version() }),
+  }
   const clearPart = async (part: KeySpan): Promise<void> => {
     unstarted = reverse ? { start: span.start, end: part.start } : { start: part.end, end: span.end }
-    const pages = { values: false, limit: left, pageEntries: BATCH_KEYS_MAX }
-    const reader = new ScanPageReader({ store, span: part, reverse, version, ...pages })
+    const reader = new ScanPageReader(keys, { span: part, reverse, limit: left, pageEntries: BATCH_KEYS_MAX })
     readers.add(reader)
     try {
       for (let page = await reader.next(1); page.length > 0; page = await reader.next(1)) {
