@@ -1,20 +1,13 @@
 /** How the commands and the console show keys and values that they have decoded. */
 import { HIDDEN_CHARACTER, replaceHidden } from './hidden-characters.js'
 import type { Key } from './key.js'
-import { tryUtf8Text } from './key-spelling.js'
 import { bigintText, hexDigitsOf, readMsgpack } from './msgpack-reader.js'
+import { tryReadTuple } from './tuple-reader.js'
 
 /** The prefix of a sublevel with Level's default separator, such as `!orders!`. */
 const SUBLEVEL = /^![#-~]*!/
 /** Bounds the attempts to decode one key. */
 const SUBLEVELS_MAX = 16
-
-/**
- * One part of a tuple: null, false or true, a double, or else bytes or a string. Those two end with
- * a zero byte, and a zero within them is followed by 0xff.
- */
-// biome-ignore lint/suspicious/noControlCharactersInRegex: these are the tuple layer's type codes
-const PART = /[\x00\x26\x27]|\x21.{8}|[\x01\x02](?:[^\x00]|\x00\xff)*\x00/gsy
 
 /**
  * Shows a compound key after the prefixes of its sublevels, as in `!orders! ["ada",2]`. Returns
@@ -55,32 +48,10 @@ function tryFindTuple(key: Key): { sublevels: string; parts: unknown[] } | undef
   if (/^[ -~]*$/.test(key)) starts.length = 1
   // The first byte of a number is also "!", so what looks like the last sublevel may be a part.
   for (const start of starts) {
-    const parts = tryDecodeTuple(key.slice(start))
+    const parts = tryReadTuple(key, start, toArray)
     if (parts !== undefined) return { sublevels: key.slice(0, start), parts }
   }
   return undefined
-}
-
-/** Reads what the library's `decodeTuple` reads, whose own code needs Node.js. */
-function tryDecodeTuple(bytes: Key): unknown[] | undefined {
-  const encoded: Key[] = bytes.match(PART) ?? []
-  const parts = encoded.map(tryDecodePart)
-  return encoded.join('') === bytes && !parts.includes(undefined) ? parts : undefined
-}
-
-function tryDecodePart(part: Key): unknown {
-  if (part.length === 1) return part === '\x00' ? null : part === '\x27'
-  if (part[0] === '\x21') return tryDecodeDouble(toArray(part.slice(1)))
-  const content = part.slice(1, -1).replaceAll('\x00\xff', '\x00')
-  return part[0] === '\x01' ? toArray(content) : tryUtf8Text(content)
-}
-
-/** To sort by value, a positive number has its sign bit flipped, and a negative one all its bits. */
-function tryDecodeDouble(bytes: Uint8Array): number | undefined {
-  const isNegative = bytes[0]! < 0x80
-  const restored = bytes.map((byte, i) => byte ^ (isNegative ? 0xff : i === 0 ? 0x80 : 0))
-  const number = new DataView(restored.buffer).getFloat64(0)
-  return Number.isNaN(number) || Object.is(number, -0) ? undefined : number
 }
 
 function toArray(bytes: Key): Uint8Array {

@@ -1,7 +1,7 @@
 import type { Key } from '@cordillera/base'
 import { type ScanEntry, withExpiryMs } from '@cordillera/ranges'
 import { decodeError, readableKey } from '../level/decode-errors.js'
-import { type Encoding, formatKey, formatValue } from '../level/formats.js'
+import { decodeKey, decodeValue, type Encoding } from '../level/formats.js'
 import { LevelError } from '../level/level-error.js'
 
 /** The method that has opened an iterator, which decides what its items are. */
@@ -19,8 +19,8 @@ export interface ItemFormat {
 
 /** Returns an entry as the application sees it. Throws `LEVEL_DECODE_ERROR`. */
 export function decodeItem(entry: ScanEntry, format: ItemFormat): unknown {
-  const key = format.keys ? decodeKey(entry, format) : undefined
-  const value = format.values ? decodeValue(entry, format) : undefined
+  const key = format.keys ? keyIn(entry, format) : undefined
+  const value = format.values ? valueIn(entry, format) : undefined
   switch (format.method) {
     case 'iterator':
       return [key, value]
@@ -33,18 +33,18 @@ export function decodeItem(entry: ScanEntry, format: ItemFormat): unknown {
   }
 }
 
-function decodeKey({ key }: ScanEntry, { keyEncoding, prefix }: ItemFormat): unknown {
+function keyIn({ key }: ScanEntry, { keyEncoding, prefix }: ItemFormat): unknown {
   try {
-    return keyEncoding.decode(formatKey(key, prefix.length, keyEncoding.format))
+    return decodeKey(key, prefix.length, keyEncoding)
   } catch (cause) {
     throw new LevelError('LEVEL_DECODE_ERROR', 'Iterator could not decode data', cause)
   }
 }
 
-function decodeValue(entry: ScanEntry, format: ItemFormat): unknown {
+function valueIn(entry: ScanEntry, format: ItemFormat): unknown {
   const { valueEncoding } = format
   try {
-    return valueEncoding.decode(formatValue(entry.value, valueEncoding.format))
+    return entry.text === undefined ? decodeValue(entry.value, valueEncoding) : valueEncoding.decode(entry.text)
   } catch (cause) {
     throw decodeError(readableKey(entry.key, format.prefix.length, format.keyEncoding), cause)
   }

@@ -3,6 +3,7 @@ import type { KeySpan } from '@cordillera/ranges'
 import { AbstractKeyIterator, AbstractLevel, AbstractValueIterator } from 'abstract-level'
 import { boundOf, type Encoding, encodePrefix, type Formatted } from '../level/formats.js'
 import { type Level, RESOLVE } from '../level/guarded-level.js'
+import { LEVEL_JSON } from '../level/json.js'
 import { isShut, notOpen } from '../level/not-open.js'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
 import { ENCODED_PREFIX, spanOf } from '../options/key-span.js'
@@ -66,6 +67,7 @@ export function openIterator(
   const host = root[SCAN_HOST]!
   const within = (level[SPAN] ??= spanOfLevel(level, host.span))
   const keyEncoding = level.keyEncoding(options.keyEncoding)
+  const valueEncoding = level.valueEncoding(options.valueEncoding)
   const limit = options.limit ?? -1
   return new Iterator(level, host, {
     method,
@@ -76,7 +78,8 @@ export function openIterator(
     keys: method === 'keys' || (method !== 'values' && options.keys !== false),
     values: method === 'values' || (method !== 'keys' && options.values !== false),
     keyEncoding,
-    valueEncoding: level.valueEncoding(options.valueEncoding),
+    valueEncoding,
+    acceptsText: valueEncoding.decode === LEVEL_JSON.decode,
     snapshot: options.snapshot,
     signal: options.signal ?? undefined,
   })

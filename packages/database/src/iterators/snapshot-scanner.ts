@@ -2,7 +2,7 @@ import { Cancellation, type Key, type Version } from '@cordillera/base'
 import type { KeySpan, ScanPage, ScanPlan } from '@cordillera/ranges'
 import { type Level, traced } from '../level/guarded-level.js'
 import type { CallSequencer } from '../store/call-sequencer.js'
-import type { DatabaseStore } from '../store/database-store.js'
+import type { Call, DatabaseStore } from '../store/database-store.js'
 import { isTraced } from '../tracing.js'
 import { abort, onAbort } from '../waiting.js'
 import { borrowSnapshot, type IteratorSnapshot, NO_SNAPSHOT, type SnapshotOption } from './database-snapshot.js'
@@ -22,6 +22,8 @@ export interface ScanOptions extends SnapshotOption {
   readonly span: KeySpan
   readonly reverse: boolean
   readonly values: boolean
+  /** See `ScanPlan.acceptsText`. */
+  readonly acceptsText: boolean
   /** May be infinite. */
   readonly limit: number
   readonly signal: AbortSignal | undefined
@@ -99,12 +101,18 @@ export class SnapshotScanner implements PageSource {
   }
 
   #readAt(at: Version, start: Key, end: Key, limit: number, sinceMs: number | undefined): ScanPage | Promise<ScanPage> {
-    const store = this.#store!
     const { reverse, values } = this.#options
     const plan: ScanPlan = { start, end, reverse, values, limit, bytesMax: PAGE_BYTES_MAX, at }
     const call = { sinceMs, cancellation: this.#cancellation }
-    const scans = store.direct ?? store
-    if (!isTraced()) return scans.scan(plan, call)
-    return traced(this.#host.db, 'scan', undefined, async () => scans.scan(plan, call))
+    return isTraced() ? this.#scanTraced(plan, call) : this.#scan(plan, call)
+  }
+
+  #scanTraced(plan: ScanPlan, call: Call): Promise<ScanPage> {
+    return traced(this.#host.db, 'scan', undefined, async () => this.#scan(plan, call))
+  }
+
+  #scan(plan: ScanPlan, call: Call): ScanPage | Promise<ScanPage> {
+    const store = this.#store!
+    return store.direct?.scan(plan, call, this.#options.acceptsText) ?? store.scan(plan, call)
   }
 }

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import * as fc from 'fast-check'
+import { unpack } from 'fdb-tuple'
 import { expect, it } from 'vitest'
 import { decodeTuple, encodeTuple, type TuplePart } from './tuple.js'
 
@@ -71,3 +72,26 @@ it.each(['0261', '02ff00', '21bff0', '1501', '0500', '20bf800000', '217fffffffff
     expect(() => decodeTuple(Buffer.from(hex, 'hex'))).toThrow('not written with the tuple encoding')
   },
 )
+
+it('reads exactly the bytes that the library reads and that it would write again', async () => {
+  const attempt = (read: () => TuplePart[]): TuplePart[] | undefined => {
+    try {
+      return read()
+    } catch {
+      return undefined
+    }
+  }
+  const piece = fc.oneof(
+    tuple.map(encodeTuple),
+    fc.constantFrom(0, 1, 2, 0x21, 0x26, 0x61, 0x80, 0xc3, 0xff).map((byte) => Buffer.of(byte)),
+  )
+  await fc.assert(
+    fc.property(fc.array(piece, { maxLength: 6 }), fc.nat(2), (pieces, cut) => {
+      const bytes = Buffer.concat(pieces).subarray(cut)
+      const parts = attempt(() => unpack(bytes) as TuplePart[])
+      const isCanonical = parts !== undefined && attempt(() => (encodeTuple(parts).equals(bytes) ? parts : []))?.length === parts.length
+      expect(attempt(() => decodeTuple(bytes))).toStrictEqual(isCanonical ? parts : undefined)
+    }),
+    { numRuns: 1000 },
+  )
+})

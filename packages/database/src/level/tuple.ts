@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, badRequest } from '@cordillera/base'
-import { pack, type TupleItem, unpack } from 'fdb-tuple'
+import { badRequest, type Key, keyFromBytes, keyToBytes, tryReadTuple, unpooledCopy } from '@cordillera/base'
+import { pack, type TupleItem } from 'fdb-tuple'
 import { refuseOversized } from './oversized-data.js'
 
 /**
@@ -41,16 +41,21 @@ export function encodeTuple(parts: readonly TuplePart[]): Buffer {
 
 /** Returns the parts of a compound key. Throws unless `encodeTuple` gives exactly these bytes. */
 export function decodeTuple(bytes: Uint8Array): TuplePart[] {
-  // The library also reads truncated parts, invalid UTF-8, and types that we never write.
-  let cause: unknown
-  try {
-    const parts = unpack(asBuffer(bytes)) as TuplePart[]
-    if (encodeTuple(parts).equals(bytes)) return parts
-  } catch (error) {
-    cause = error
-  }
-  const shown = asBuffer(bytes).toString('hex', 0, SHOWN_BYTES_MAX) + (bytes.length > SHOWN_BYTES_MAX ? '...' : '')
-  throw new TypeError(`The bytes 0x${shown} were not written with the tuple encoding`, { cause })
+  return decodeTupleKey(keyFromBytes(bytes), 0)
+}
+
+/** Like {@link decodeTuple}, for the bytes of a stored key from `start` on. */
+export function decodeTupleKey(key: Key, start: number): TuplePart[] {
+  // The library would also read truncated parts, invalid UTF-8, and types that we never write.
+  const parts = tryReadTuple(key, start, toBuffer)
+  if (parts !== undefined) return parts as TuplePart[]
+  const shown = Buffer.from(key.slice(start, start + SHOWN_BYTES_MAX), 'latin1').toString('hex')
+  const rest = key.length - start > SHOWN_BYTES_MAX ? '...' : ''
+  throw new TypeError(`The bytes 0x${shown}${rest} were not written with the tuple encoding`)
+}
+
+function toBuffer(bytes: Key): Buffer {
+  return unpooledCopy(keyToBytes(bytes))
 }
 
 function itemOf(part: unknown, index: number): TupleItem {

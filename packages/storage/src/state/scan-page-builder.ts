@@ -40,7 +40,8 @@ export class ScanPageBuilder {
     return Math.min(limit - length, Math.max(ESTIMATE_MIN, Math.ceil((bytesMax - this.#bytes) / entryBytes)))
   }
 
-  tryAdd(key: Key, version: Version, value: Uint8Array, expiresAt?: Version): boolean {
+  /** A string becomes the entry's `text`. */
+  tryAdd(key: Key, version: Version, value: Uint8Array | string, expiresAt?: Version): boolean {
     const { limit, bytesMax, values, isCount } = this.#limits
     // A count drops its values, but reads them. Otherwise one page could take a whole range.
     const bytes = this.#bytes + key.length + (values ? value.length : isCount ? value.length / 8 : 0)
@@ -50,7 +51,8 @@ export class ScanPageBuilder {
       return false
     }
     this.#bytes = bytes
-    entries.push(withExpiry({ key, version, value: values ? value : NO_BYTES }, expiresAt))
+    if (typeof value === 'string') entries.push(withExpiry({ key, version, value: NO_BYTES, text: value }, expiresAt))
+    else entries.push(withExpiry({ key, version, value: values ? value : NO_BYTES }, expiresAt))
     return true
   }
 }

@@ -54,6 +54,10 @@ function tryFill(page: ScanPageBuilder, cache: RowCache, memtables: MemtableList
     const { keys } = rows
     const from = start <= rows.start ? 0 : lowerBound(keys, start)
     const to = rows.end <= end ? keys.length : lowerBound(keys, end)
+    // The rows that will probably fit. Any others are returned as bytes.
+    const textFrom = reverse ? Math.max(from, to - page.room) : from
+    const textTo = reverse ? to : Math.min(to, from + page.room)
+    const text = values && plan.acceptsText ? rows.tryTextOf(textFrom, textTo) : undefined
     for (let row = reverse ? to - 1 : from; ;) {
       const key = from <= row && row < to ? keys[row] : undefined
       const { length } = page.entries
@@ -70,8 +74,11 @@ function tryFill(page: ScanPageBuilder, cache: RowCache, memtables: MemtableList
       } else if (key !== undefined) {
         const version = rows.versionAt(row)
         const expiresAt = rows.expiryAt(row)
-        if (at === 0 || (version <= at && !isExpired({ expiresAt }, at)))
-          page.tryAdd(key, version, values ? rows.valueAt(row) : NO_BYTES, expiresAt)
+        if (at === 0 || (version <= at && !isExpired({ expiresAt }, at))) {
+          const isInText = text !== undefined && textFrom <= row && row < textTo
+          const value = isInText ? rows.textAt(row, text, textFrom) : values ? rows.valueAt(row) : NO_BYTES
+          page.tryAdd(key, version, value, expiresAt)
+        }
         row += step
       } else break
       if (page.full) return true

@@ -1,4 +1,4 @@
-import { Buffer } from 'node:buffer'
+import { Buffer, isAscii } from 'node:buffer'
 import type { Key, Version } from '@cordillera/base'
 import { type ScanEntry, withExpiry } from '@cordillera/ranges'
 import type { BoundedSpan } from '../engine/state-engine.js'
@@ -18,6 +18,7 @@ export class RowPage implements BoundedSpan {
   readonly keys: readonly Key[]
   readonly #numbers: number[]
   readonly #values: Buffer
+  readonly #isAscii: boolean
   /** The keys that batches have written since the rows were read. May repeat. */
   staleKeys: Key[] = []
   /** The memory that the page takes. */
@@ -57,6 +58,7 @@ export class RowPage implements BoundedSpan {
       this.#numbers[at++] = valueEnd
       this.bytes += OVERHEAD_BYTES.row + key.length + value.length
     }
+    this.#isAscii = isAscii(this.#values)
   }
 
   versionAt(row: number): Version {
@@ -68,8 +70,25 @@ export class RowPage implements BoundedSpan {
   }
 
   valueAt(row: number): Uint8Array {
-    const at = NUMBERS_PER_ROW * row + 2
-    return this.#values.subarray(row === 0 ? 0 : this.#numbers[at - NUMBERS_PER_ROW], this.#numbers[at])
+    return this.#values.subarray(this.#offsetOf(row), this.#offsetOf(row + 1))
+  }
+
+  /**
+   * The values of the rows in `[from, to)` as one string, if they are ASCII. Its slices cost far less
+   * than a string for each row.
+   */
+  tryTextOf(from: number, to: number): string | undefined {
+    return this.#isAscii ? this.#values.toString('latin1', this.#offsetOf(from), this.#offsetOf(to)) : undefined
+  }
+
+  /** `text` is the result of {@link tryTextOf} for `from`, and must include the row. */
+  textAt(row: number, text: string, from: number): string {
+    const start = this.#offsetOf(from)
+    return text.slice(this.#offsetOf(row) - start, this.#offsetOf(row + 1) - start)
+  }
+
+  #offsetOf(row: number): number {
+    return row === 0 ? 0 : this.#numbers[NUMBERS_PER_ROW * row - 1]!
   }
 
   rowsIn(start: Key, end: Key): ScanEntry[] {
