@@ -61,14 +61,14 @@ export class DirectReader implements DirectReads {
     return { version: snapshot.version, close }
   }
 
-  scan(plan: ScanPlan, call?: Call): ScanPage | Promise<ScanPage> {
+  scan(plan: ScanPlan, call?: Call, acceptsText = false): ScanPage | Promise<ScanPage> {
     const reader =
       this.#waitingScans < WAITING_SCANS_MAX && !call?.cancellation?.isAborted ? this.#tryRead() : undefined
     if (reader === undefined) return this.#requests.scan(plan, call)
     let answer: { readonly page: ScanPage | undefined } | undefined
     let later: Deferred<ScanPage | undefined> | undefined
     this.#waitingScans++
-    reader.scan(plan, (page) => {
+    reader.scan(plan, acceptsText, (page) => {
       this.#waitingScans--
       if (later === undefined) answer = { page }
       else later.resolve(page)

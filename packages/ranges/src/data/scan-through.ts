@@ -22,7 +22,7 @@ export async function scanThrough<Bounds extends ScanBounds>(
     const last = page.entries[page.entries.length - 1]
     const covered = page.more && last !== undefined ? coveredSpan(span, last.key) : span
     for (const entry of merged(page.entries, overrides, covered, request)) {
-      const size = entry.key.length + (values ? entry.value.length : 0)
+      const size = entry.key.length + (values ? (entry.text ?? entry.value).length : 0)
       if (entries.length === limit || (bytes + size > bytesMax && entries.length > 0)) return { entries, more: true }
       bytes += size
       entries.push(values ? entry : { ...entry, value: entry.value.subarray(0, 0) })
