@@ -16,7 +16,7 @@ const scratch = new DataView(new ArrayBuffer(DOUBLE_BYTES))
 /** Returns the parts from the byte at `start` on, or undefined unless the encoding writes exactly these bytes. */
 export function tryReadTuple(key: Key, start: number, toBinary: (bytes: Key) => Uint8Array): unknown[] | undefined {
   const parts: unknown[] = []
-  for (let at = start; at < key.length; ) {
+  for (let at = start; at < key.length;) {
     const code = key.charCodeAt(at++)
     let part: unknown
     if (code === NULL) part = null

@@ -65,7 +65,8 @@ export function openIterator(
   if (isShut(level)) throw notOpen(level)
   const root: Scanned = level.db ?? level
   const host = root[SCAN_HOST]!
-  const within = (level[SPAN] ??= spanOfLevel(level, host.span))
+  level[SPAN] ??= spanOfLevel(level, host.span)
+  const within = level[SPAN]
   const keyEncoding = level.keyEncoding(options.keyEncoding)
   const valueEncoding = level.valueEncoding(options.valueEncoding)
   const limit = options.limit ?? -1

@@ -12,7 +12,7 @@ import {
 } from '@cordillera/base'
 import { KEY_BYTES_MAX, type Span, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { LevelError } from './level-error.js'
-import { MSGPACK } from './msgpack.js'
+import { LEVEL_MSGPACK, LEVEL_TUPLE } from './own-encodings.js'
 import { decodeTupleKey, TUPLE } from './tuple.js'
 
 /** The formats of `abstract-level`. Internally, keys are byte strings and values are bytes. */
@@ -77,13 +77,13 @@ export function formatKey(key: Key, prefixLength: number, format: Format): Forma
 
 /** Returns a stored key in the application's form. Throws if it does not fit the encoding. */
 export function decodeKey<K>(key: Key, prefixLength: number, encoding: Encoding<K>): K {
-  if (encoding.decode === TUPLE.decode) return decodeTupleKey(key, prefixLength) as K
+  if (encoding.decode === LEVEL_TUPLE.decode) return decodeTupleKey(key, prefixLength) as K
   return encoding.decode(formatKey(key, prefixLength, encoding.format))
 }
 
 /** Like {@link decodeKey}, for a value. Our `msgpack` keeps no part of its input, so it needs no copy. */
 export function decodeValue<V>(value: Uint8Array, encoding: Encoding<V>): V {
-  return encoding.decode(encoding.decode === MSGPACK.decode ? value : formatValue(value, encoding.format))
+  return encoding.decode(encoding.decode === LEVEL_MSGPACK.decode ? value : formatValue(value, encoding.format))
 }
 
 /** Always copies, because other readers may share `value`, and the application may keep the result. */

@@ -5,7 +5,9 @@ import { refusePromise, typeOf } from './lossy-input.js'
 import { refuseOversized } from './oversized-data.js'
 
 /** Level's encoding `json`. An application's own may have that name too, and keep more than JSON does. */
-export const LEVEL_JSON: { readonly decode: unknown } = new AbstractLevel({ encodings: { utf8: true } }).valueEncoding('json')
+export const LEVEL_JSON: { readonly decode: unknown } = new AbstractLevel({ encodings: { utf8: true } }).valueEncoding(
+  'json',
+)
 
 /** Unlike `Object.hasOwn`, V8 optimizes this away in a `for … in` loop. */
 const isOwn = Object.prototype.hasOwnProperty

@@ -1,8 +1,15 @@
+import { AbstractLevel } from 'abstract-level'
 import { MSGPACK } from './msgpack.js'
 import { TUPLE } from './tuple.js'
 
+// Level binds the functions of an encoding, unless it has done so before. So with these objects,
+// `decode` tells our encodings from any other of the same name.
+const resolver = new AbstractLevel({ encodings: { buffer: true } })
+export const LEVEL_MSGPACK: { readonly decode: unknown } = resolver.valueEncoding(MSGPACK)
+export const LEVEL_TUPLE: { readonly decode: unknown } = resolver.keyEncoding(TUPLE)
+
 /** The encodings that Cordillera adds to those of Level, by name. */
-const OWN = new Map<unknown, object>(Object.entries({ msgpack: MSGPACK, tuple: TUPLE }))
+const OWN = new Map<unknown, object>(Object.entries({ msgpack: LEVEL_MSGPACK, tuple: LEVEL_TUPLE }))
 
 /** Replaces their names in the options of a constructor, because `abstract-level` lacks them. */
 export function withOwnEncodings<Options extends object | undefined>(options: Options): Options {

@@ -1,7 +1,7 @@
 import { isPromise, type Key } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import { decodeError } from './decode-errors.js'
-import { type Encoding, type Encodings, type Formatted, formatValue, requireKey } from './formats.js'
+import { decodeValue, type Encoding, type Encodings, type Formatted, requireKey } from './formats.js'
 
 /** A database's `CallSequencer.readPlain`, for an encoded key and the prefix of its sublevel. */
 export const READ_PLAIN = Symbol('read plain')
@@ -46,7 +46,7 @@ export class PlainReader {
   #resultOf(key: unknown, found: Found, wants: 'value' | 'presence'): unknown {
     if (wants === 'presence') return found !== undefined
     try {
-      return found && this.#valueEncoding.decode(formatValue(found.value, this.#valueEncoding.format))
+      return found && decodeValue(found.value, this.#valueEncoding)
     } catch (cause) {
       throw decodeError(key, cause)
     }

@@ -89,7 +89,8 @@ it('reads exactly the bytes that the library reads and that it would write again
     fc.property(fc.array(piece, { maxLength: 6 }), fc.nat(2), (pieces, cut) => {
       const bytes = Buffer.concat(pieces).subarray(cut)
       const parts = attempt(() => unpack(bytes) as TuplePart[])
-      const isCanonical = parts !== undefined && attempt(() => (encodeTuple(parts).equals(bytes) ? parts : []))?.length === parts.length
+      const isCanonical =
+        parts !== undefined && attempt(() => (encodeTuple(parts).equals(bytes) ? parts : []))?.length === parts.length
       expect(attempt(() => decodeTuple(bytes))).toStrictEqual(isCanonical ? parts : undefined)
     }),
     { numRuns: 1000 },

@@ -4,7 +4,7 @@ import type { TransactionView } from '@cordillera/router'
 import { AbstractSublevel } from 'abstract-level'
 import { checkCounterEncoding } from '../level/counter-encoding.js'
 import { decodeError } from '../level/decode-errors.js'
-import { type Encodings, formatValue, keyOf, storedValueOf } from '../level/formats.js'
+import { decodeValue, type Encodings, keyOf, storedValueOf } from '../level/formats.js'
 import { isObserved, type Level, RESOLVE, SCOPE } from '../level/guarded-level.js'
 import { checkIncrement } from '../options/write-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
@@ -230,7 +230,7 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
 function decode(level: Level, key: unknown, { value }: VersionedValue): unknown {
   const encoding = level.valueEncoding()
   try {
-    return encoding.decode(formatValue(value, encoding.format))
+    return decodeValue(value, encoding)
   } catch (cause) {
     throw decodeError(key, cause)
   }

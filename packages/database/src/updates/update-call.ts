@@ -4,7 +4,7 @@ import { expiryMs, type VersionedValue } from '@cordillera/ranges'
 import type { ViewedValue } from '@cordillera/router'
 import type { WhileLocked } from '../coordination/fencing.js'
 import { decodeError } from '../level/decode-errors.js'
-import { type Encoding, formatValue } from '../level/formats.js'
+import { decodeValue, type Encoding } from '../level/formats.js'
 import type { Level } from '../level/guarded-level.js'
 import { LevelError } from '../level/level-error.js'
 import type { CallOptions } from '../options/read-options.js'
@@ -86,7 +86,7 @@ export function lifetimeOf({ putOptions: { ttl, expiresAt } }: UpdateCall, found
 
 function decode({ key, valueEncoding: encoding }: UpdateCall, { value }: VersionedValue): unknown {
   try {
-    return encoding.decode(formatValue(value, encoding.format))
+    return decodeValue(value, encoding)
   } catch (cause) {
     throw decodeError(key(), cause)
   }
