@@ -55,3 +55,54 @@ it('a decoder that changes its input does not change the cache', async () => {
   await db.values({ valueEncoding }).all()
   await expectRows(ROWS)
 })
+
+it.each([false, true])(
+  'cached JSON is whole beside other text, expired rows and writes (reverse: %s)',
+  async (reverse) => {
+    const { db } = await openCached()
+    const docs = db.sublevel<string, unknown>('docs', { valueEncoding: 'json' })
+    const keyOf = (i: number): string => `${1_000 + i}`
+    const rows = Array.from({ length: 120 }, (_, i): [string, unknown] => [
+      keyOf(i),
+      { text: (i === 70 ? 'é' : 'x').repeat(i) },
+    ])
+    await docs.batch(rows.map(([key, value], i) => ({ type: 'put', key, value, ...(i % 7 === 0 && { expiresAt: 1 }) })))
+    await db.close()
+    await db.open()
+    await docs.open()
+    await docs.values().all()
+    await docs.put(keyOf(10), 'new')
+    rows[10]![1] = 'new'
+    const live = rows.filter((_, i) => i % 7 !== 0)
+    if (reverse) live.reverse()
+    for (const [at, [key]] of live.entries()) {
+      const scanned = await docs.iterator({ [reverse ? 'lte' : 'gte']: key, reverse, limit: 12 }).all()
+      expect(scanned).toEqual(live.slice(at, at + 12))
+    }
+  },
+)
+
+it('no loop over an iterator keeps the event loop from turning', async () => {
+  const { db } = await openCached()
+  const untilTurn = async (read: () => Promise<unknown>): Promise<void> => {
+    let hasTurned = false
+    setImmediate(() => {
+      hasTurned = true
+    })
+    for (let reads = 0; !hasTurned; reads++) {
+      expect(reads).toBeLessThan(10_000)
+      await read()
+    }
+  }
+  await untilTurn(() => db.keys().all())
+  await untilTurn(() => db.keys({ limit: 0 }).all())
+  await using iterator = db.keys()
+  const loop = iterator[Symbol.asyncIterator]()
+  for (const read of [() => iterator.next(), () => loop.next()]) {
+    await untilTurn(() => {
+      iterator.seek('b')
+      return read()
+    })
+  }
+  await untilTurn(() => iterator.nextv(10))
+})
