@@ -13,6 +13,27 @@ const oracle = {
 
 export const roundTripMutants: readonly Mutant[] = [
   {
+    name: 'local-timestamp-below-a-read',
+    row: 'rule: a write beside the oracle obeys timestamp rules 2 and 3',
+    find: 'first === 0 || !order.admits(first, core.term, core.term)',
+    put: 'first === 0',
+    ...spares,
+  },
+  {
+    name: 'local-timestamp-overtakes-a-write',
+    row: 'rule: a write beside the oracle overtakes no waiting write',
+    find: '!this.isEmpty || this.#isThrottled',
+    put: 'this.#isThrottled',
+    ...spares,
+  },
+  {
+    name: 'local-timestamp-ignores-the-throttle',
+    row: 'rule: a write beside the oracle waits while the memtable is full',
+    find: '!this.isEmpty || this.#isThrottled',
+    put: '!this.isEmpty',
+    ...spares,
+  },
+  {
     name: 'spare-below-a-lock-step',
     row: 'rule: a spare timestamp is above all lock steps of its transaction',
     find: 'first <= bounds.above || ',

@@ -59,6 +59,22 @@ export class ReadyLoop {
       !this.#shared.skipsSyncs || replica.descriptor.rangeId === SYSTEM_RANGE_ID || !isSoleVoter(replica)
   }
 
+  /**
+   * Runs the next turn right after the current callback, unless one is scheduled already. The caller
+   * must have waited for a turn of the event loop itself. Otherwise writes of separate callbacks
+   * would not share a sync, and a loop of writes to memory would starve timers and I/O.
+   */
+  async expedite(): Promise<void> {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    await undefined
+    try {
+      this.#turn()
+    } catch (error) {
+      this.#shared.onFatal(error)
+    }
+  }
+
   #schedule(): void {
     this.#isScheduled = true
     this.#shared.clock.defer(() => this.#turn())

@@ -35,6 +35,17 @@ function setUp(entryBytesMax = 1 << 20) {
   const order = new LeaderTimestampOrder()
   const replies: string[] = []
   const state = { descriptor, metadata: new RangeMetadata() }
+  /** The next timestamp of an oracle on this node, or 0 if it needs a request. */
+  const local = { next: 0 }
+  const tryIssue = (count: number): number => {
+    const first = local.next
+    if (first > 0) local.next += count
+    return first
+  }
+  const throttle = {
+    requestForWrites: (waiter: TimestampWaiter) => timestampWaiters.push(waiter) > 0,
+    isHoldingWrites: false,
+  }
   const proposer = new WriteProposer({
     state,
     core: {
@@ -51,10 +62,8 @@ function setUp(entryBytesMax = 1 << 20) {
     proposals: new PendingProposals(),
     shared: {
       limits: { entryBytesMax },
-      throttle: {
-        requestForWrites: (waiter: TimestampWaiter) => timestampWaiters.push(waiter) > 0,
-        isHoldingWrites: false,
-      },
+      timestamps: { tryIssue },
+      throttle,
       gets: new RecentGetTracker(),
       idempotencyHorizon: new IdempotencyGcHorizon(new ManualClock()),
     },
@@ -80,7 +89,7 @@ function setUp(entryBytesMax = 1 << 20) {
     expect(claimed).toBeDefined()
     return claimed!
   }
-  return { core, order, proposer, timestampWaiters, replies, state, add, addBlock, claim }
+  return { core, order, proposer, timestampWaiters, replies, state, local, throttle, add, addBlock, claim }
 }
 
 describe('WriteProposer', () => {
@@ -211,6 +220,34 @@ describe('WriteProposer', () => {
     expect(s.replies.slice(2)).toEqual(['c: overloaded'])
     expect(s.core.proposed).toEqual([])
     expect([s.proposer.isEmpty, s.proposer.bytes]).toEqual([true, 0])
+  })
+})
+
+describe('a write beside the oracle', () => {
+  it('is proposed at once, and its transaction asks for no spare', () => {
+    const s = setUp()
+    s.local.next = 10
+    s.add('a', 2)
+    s.add('b')
+    const transaction = { nodeId: 1, incarnation: 1, sequence: 1 }
+    const record = { transaction, primaryKey: 'b0', secondaryKeys: [], state: 'pending', version: 0 } as const
+    s.state.metadata.transactions.setRecord(record)
+    s.proposer.onApplied()
+    expect([s.core.proposed, s.timestampWaiters.length, s.proposer.isWriting('b0')]).toEqual([[[10, 11], [12]], 0, true])
+  })
+
+  it.each<[string, (s: ReturnType<typeof setUp>) => void]>([
+    ['after a newer read', (s) => s.order.raiseMaxReadTimestamp(10)],
+    ['while an earlier write waits', (s) => s.add('earlier')],
+    ['while the memtable is full', (s) => Object.assign(s.throttle, { isHoldingWrites: true })],
+  ])('makes a request %s', (_, prepare) => {
+    const s = setUp()
+    prepare(s)
+    s.local.next = 10
+    s.add('a')
+    expect([s.core.proposed, s.timestampWaiters.length]).toEqual([[], 1])
+    s.claim().grant(20)
+    expect([s.core.proposed[0]![0], s.proposer.isEmpty]).toEqual([20, true])
   })
 })
 
