@@ -72,6 +72,13 @@ export function hasDuplicateKey(items: readonly { readonly key: Key }[]): boolea
     .some((key, i, sorted) => i > 0 && key === sorted[i - 1])
 }
 
+/** Folded FNV-1a of 30 bits, which V8 keeps as a small integer. Collisions are easy to craft. */
+export function hashOfKey(key: Key): number {
+  let hash = 0x811c9dc5
+  for (let i = 0; i < key.length; i++) hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
+  return (hash ^ (hash >>> 16)) & 0x3fffffff
+}
+
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 export function isAscii(text: string): boolean {

@@ -233,7 +233,11 @@ describe('a write beside the oracle', () => {
     const record = { transaction, primaryKey: 'b0', secondaryKeys: [], state: 'pending', version: 0 } as const
     s.state.metadata.transactions.setRecord(record)
     s.proposer.onApplied()
-    expect([s.core.proposed, s.timestampWaiters.length, s.proposer.isWriting('b0')]).toEqual([[[10, 11], [12]], 0, true])
+    expect([s.core.proposed, s.timestampWaiters.length, s.proposer.isWriting('b0')]).toEqual([
+      [[10, 11], [12]],
+      0,
+      true,
+    ])
   })
 
   it.each<[string, (s: ReturnType<typeof setUp>) => void]>([

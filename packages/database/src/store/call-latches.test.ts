@@ -1,3 +1,4 @@
+import { hashOfKey } from '@cordillera/base'
 import * as fc from 'fast-check'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { CallLatches, type ClearLatch } from './call-latches.js'
@@ -34,6 +35,23 @@ describe('a write', () => {
     expect(latches.isFree('k')).toBe(false)
     latches.endRead(later)
     expect(latches.isFree('k')).toBe(true)
+  })
+
+  it('tells two keys with the same hash apart', () => {
+    const [a, b] = ['k32728', 'k261234']
+    expect(hashOfKey(a)).toBe(hashOfKey(b))
+    const ofA = latches.beginRead(a)
+    expect(latches.isFree(b)).toBe(true)
+    const ofB = latches.beginRead(b)
+    write('a', a)
+    write('b', b)
+    const laterOfB = latches.beginRead(b)
+    latches.endRead(ofA)
+    expect([started, latches.isFree(a), latches.isFree(b)]).toEqual([['a'], true, false])
+    latches.endRead(ofB)
+    expect([started, latches.isFree(b)]).toEqual([['a', 'b'], false])
+    latches.endRead(laterOfB)
+    expect(latches.isFree(b)).toBe(true)
   })
 
   it('also waits for reads that precede an earlier write', () => {

@@ -1,4 +1,4 @@
-import type { Key } from '@cordillera/base'
+import { hashOfKey, type Key } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
 import { SortedMap } from '@cordillera/router'
 
@@ -175,17 +175,42 @@ export interface SkippedLatches {
   readonly onClear?: () => void
 }
 
-/** The latest latch of each key. It ends after the earlier ones. */
-class KeyLatches extends Map<Key, KeyLatch> {
+/**
+ * The latest latch of each key. It ends after the earlier ones.
+ *
+ * V8 interns every string that a `Map` is given, which costs more than all the rest of a latch. So a
+ * latch is filed under the hash of its key, and under the key itself only if another has that hash.
+ */
+class KeyLatches {
+  readonly #latest = new Map<KeyLatch['id'], KeyLatch>()
+  /** The number of latches that are filed under their keys. */
+  #collisions = 0
+
+  get(key: Key): KeyLatch | undefined {
+    return this.#latest.size === 0 ? undefined : this.#latest.get(this.#idOf(key))
+  }
+
+  has(key: Key): boolean {
+    return this.get(key) !== undefined
+  }
+
+  values(): Iterable<KeyLatch> {
+    return this.#latest.values()
+  }
+
   begin(key: Key): KeyLatch {
-    const former = this.get(key)
+    const id = this.#idOf(key)
+    const former = this.#latest.get(id)
     if (former !== undefined && former.waiters === undefined) {
       former.open++
       return former
     }
-    const latch: KeyLatch = { key, open: 1, waiters: undefined, next: undefined, movedAtMs: NEVER }
-    this.set(key, latch)
-    if (former === undefined) return latch
+    const latch: KeyLatch = { key, id, open: 1, waiters: undefined, next: undefined, movedAtMs: NEVER }
+    this.#latest.set(id, latch)
+    if (former === undefined) {
+      if (typeof id === 'string') this.#collisions++
+      return latch
+    }
     // A later write must wait for both latches.
     latch.open++
     former.next = latch
@@ -195,16 +220,27 @@ class KeyLatches extends Map<Key, KeyLatch> {
   /** Uses a loop, because any number of later latches may be waiting only for this one. */
   end(first: KeyLatch): void {
     for (let latch: KeyLatch | undefined = first; latch !== undefined && --latch.open === 0; latch = latch.next) {
-      if (this.get(latch.key) === latch) this.delete(latch.key)
       if (latch.next !== undefined) noteProgress(latch.next, latch.movedAtMs)
+      else {
+        this.#latest.delete(latch.id)
+        if (typeof latch.id === 'string') this.#collisions--
+      }
       if (latch.waiters !== undefined) for (const waiter of latch.waiters) waiter(latch.movedAtMs)
     }
+  }
+
+  #idOf(key: Key): KeyLatch['id'] {
+    if (this.#collisions > 0 && this.#latest.has(key)) return key
+    const hash = hashOfKey(key)
+    const other = this.#latest.get(hash)
+    return other === undefined || other.key === key ? hash : key
   }
 }
 
 /** Calls on one key share a latch until a write waits for it. Later calls start a new one. */
 export interface KeyLatch extends Progress {
   readonly key: Key
+  readonly id: number | Key
   open: number
   waiters: Waiter[] | undefined
   /** The key's next latch, which counts this one as open. */
