@@ -34,6 +34,13 @@ export const roundTripMutants: readonly Mutant[] = [
     ...spares,
   },
   {
+    name: 'local-timestamps-go-unreported',
+    row: 'rule: the safe point keeps pace with the writes beside the oracle',
+    find: 'this.#needsRequest = true\n    this.#checkTimer ??=',
+    put: 'this.#checkTimer ??=',
+    ...client,
+  },
+  {
     name: 'spare-below-a-lock-step',
     row: 'rule: a spare timestamp is above all lock steps of its transaction',
     find: 'first <= bounds.above || ',

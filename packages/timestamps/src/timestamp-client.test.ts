@@ -545,3 +545,13 @@ it('a timestamp of the local oracle never overtakes a request in flight', () => 
   request.answer(10)
   expect([client.tryIssue(2), client.newestKnown]).toEqual([50, 51])
 })
+
+it('soon reports the timestamps that it has issued without a request, and then falls silent', async () => {
+  const { client, clock, requests, sent, pass } = setUp(undefined, { issueAlone: () => 50 })
+  client.tryIssue(2)
+  expect(sent(0).request).toMatchObject({ count: 0, oldestSnapshot: 52 })
+  expect(clock.now()).toBeLessThan(REFRESH_MS / 10)
+  sent(0).answer(52)
+  await pass(REFRESH_MS)
+  expect(requests).toHaveLength(1)
+})
