@@ -5,7 +5,12 @@ export type { Reservation, ReservationPlan } from './interactive/key-reserver.js
 export type { LockWaiter } from './interactive/lock-wait-queues.js'
 export { runTransaction, type TransactionCounts, type TransactionHost } from './interactive/run-transaction.js'
 export { SortedMap } from './interactive/sorted-map.js'
-export { type Isolation, type TransactionChange, TransactionView } from './interactive/transaction-view.js'
+export {
+  type Isolation,
+  type ReadResult,
+  type TransactionChange,
+  TransactionView,
+} from './interactive/transaction-view.js'
 export type { ViewedValue, WriteBufferSnapshot } from './interactive/transaction-write-buffer.js'
 export { defaultRouterLimits, joiningCountMin, type RouterLimits, routerLimitsWithin } from './limits.js'
 export { Router, type RouterOptions, type RouterPutOptions, type RouterWriteOptions } from './router.js'

@@ -1,6 +1,6 @@
 import type { Cancellation, Key, Version } from '@cordillera/base'
 import type { ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
-import type { CountPlan, LockWaiter, TransactionChange, TransactionHost } from '@cordillera/router'
+import type { CountPlan, LockWaiter, ReadResult, TransactionChange, TransactionHost } from '@cordillera/router'
 import type { Fencing } from '../coordination/fencing.js'
 import type { Call, OpenSnapshot, StoreTransactions } from '../store/database-store.js'
 
@@ -23,7 +23,7 @@ export class CallHost implements TransactionHost {
     return this.#fencing.openSnapshot(() => this.#store.openSnapshot(this.#call))
   }
 
-  get(key: Key, at: Version, ofRead?: Call): Promise<VersionedValue | undefined> {
+  get(key: Key, at: Version, ofRead?: Call): ReadResult<VersionedValue> {
     return this.#read(ofRead, (call) => this.#store.get(key, at, call))
   }
 

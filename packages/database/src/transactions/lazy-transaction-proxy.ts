@@ -1,4 +1,4 @@
-import type { Key } from '@cordillera/base'
+import { isPromise, type Key } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import type { TransactionView } from '@cordillera/router'
 import { AbstractSublevel } from 'abstract-level'
@@ -8,7 +8,7 @@ import { decodeValue, type Encodings, keyOf, storedValueOf } from '../level/form
 import { isObserved, type Level, RESOLVE, SCOPE } from '../level/guarded-level.js'
 import { checkIncrement } from '../options/write-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
-import { namingEntry } from '../store/entry-errors.js'
+import { namingEntry, rethrowNamingEntry } from '../store/entry-errors.js'
 import { isTraced } from '../tracing.js'
 import { type Emitter, openAtOnce, type TransactionScope } from './transaction-scope.js'
 import { TransactionStore } from './transaction-store.js'
@@ -88,7 +88,8 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   get(key: unknown, options?: object): Promise<unknown> {
     const level = this.#tryPlainLevel(options)
     if (level === undefined || isAbsent(key)) return this.#forward('get', key, options)
-    return this.#scope.track(this.#read(level, key))
+    const value = this.#read(level, key)
+    return isPromise(value) ? this.#scope.track(Promise.resolve(value)) : Promise.resolve(value)
   }
 
   getMany(keys: unknown[], options?: object): Promise<unknown> {
@@ -96,7 +97,8 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
     // Unlike `some`, `findIndex` visits the holes of an array.
     const isValid = Array.isArray(keys) && keys.findIndex(isAbsent) < 0
     if (level === undefined || !isValid) return this.#forward('getMany', keys, options)
-    return this.#scope.track(Promise.all(keys.map((key) => this.#read(level, key))))
+    const values = keys.map((key) => this.#read(level, key))
+    return values.some(isPromise) ? this.#scope.track(Promise.all(values)) : Promise.resolve(values)
   }
 
   put(key: unknown, value: unknown, options?: object): Promise<void> {
@@ -176,15 +178,15 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
     return isOurs ? (sublevel as unknown as Level) : undefined
   }
 
-  async #read(level: Level, key: unknown): Promise<unknown> {
-    const storedKey = this.#keyOf(level, key)
-    let found: VersionedValue | undefined
+  /** Returns the value, or a promise if the read waits or fails. */
+  #read(level: Level, key: unknown): unknown {
     try {
-      found = await this.#buffer.get(storedKey)
+      const found = this.#buffer.read(this.#keyOf(level, key))
+      if (!isPromise(found)) return decode(level, key, found)
+      return found.then((later) => decode(level, key, later), rethrowNamingEntry)
     } catch (error) {
-      throw namingEntry(error)
+      return Promise.reject(error)
     }
-    return found && decode(level, key, found)
   }
 
   /** `changeOf` returns the new value, the amount to add, or undefined to delete the key. */
@@ -227,10 +229,11 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   }
 }
 
-function decode(level: Level, key: unknown, { value }: VersionedValue): unknown {
+function decode(level: Level, key: unknown, found: VersionedValue | undefined): unknown {
+  if (found === undefined) return undefined
   const encoding = level.valueEncoding()
   try {
-    return decodeValue(value, encoding)
+    return decodeValue(found.value, encoding)
   } catch (cause) {
     throw decodeError(key, cause)
   }

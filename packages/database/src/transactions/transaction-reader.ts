@@ -1,12 +1,13 @@
 import type { Key, Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
-import { type Call, paced, type StoreTransactions } from '../store/database-store.js'
+import type { ReadResult, TransactionHost } from '@cordillera/router'
+import type { Call, StoreTransactions } from '../store/database-store.js'
 import { GetReadAhead } from './get-read-ahead.js'
 
 /** The first remote gets of an attempt are plain requests, which small transactions share. */
 export const PLAIN_GETS = 16
 
-type Host = Pick<StoreTransactions, 'get' | 'tryGetSync' | 'scan' | 'now' | 'pause'>
+type Host = Pick<TransactionHost, 'get'> & Pick<StoreTransactions, 'tryGetSync' | 'scan' | 'pause'>
 
 /**
  * Answers the gets of a transaction without a request where it can. It reads the data of this
@@ -22,10 +23,11 @@ export class TransactionReader {
     this.#host = host
   }
 
-  get(key: Key, at: Version, call?: Call): Promise<VersionedValue | undefined> {
+  get(key: Key, at: Version, call?: Call): ReadResult<VersionedValue> {
     const host = this.#host
     const found = this.#tryGet(key, at)
-    return found === 'deferred' ? host.get(key, at, call) : paced(host, found)
+    if (found === 'deferred') return host.get(key, at, call)
+    return host.pause()?.then(() => found) ?? found
   }
 
   /** Call this before the attempt's snapshot closes. */

@@ -1,4 +1,4 @@
-import { badRequest, type Clock, CordilleraError, copyError, nextTurn } from '@cordillera/base'
+import { badRequest, type Clock, CordilleraError, copyError, isPromise, nextTurn } from '@cordillera/base'
 import type { Isolation } from '@cordillera/router'
 import type { WhileLocked } from '../coordination/fencing.js'
 import { LevelError } from '../level/level-error.js'
@@ -94,7 +94,7 @@ export class TransactionScope {
   trackCall(call: () => unknown): unknown {
     try {
       const result = call()
-      return isThenable(result) ? this.track(result) : result
+      return isPromise(result) ? this.track(result) : result
     } catch (error) {
       this.#failure ??= { error }
       throw error
@@ -136,11 +136,6 @@ export class TransactionScope {
   emitEvents(): void {
     for (const emit of this.#events) emit()
   }
-}
-
-/** The application may replace the global `Promise`, so `instanceof` would not do. */
-function isThenable(value: unknown): value is Promise<unknown> {
-  return typeof (value as Promise<unknown> | undefined)?.then === 'function'
 }
 
 /** The error of a function that returned although a call had failed. It keeps a code of ours. */

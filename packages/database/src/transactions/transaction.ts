@@ -13,6 +13,7 @@ import type { ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import {
   type CountPlan,
   type Isolation,
+  type ReadResult,
   runTransaction,
   type TransactionChange,
   type TransactionCounts,
@@ -125,7 +126,7 @@ class RunningTransaction<Tx extends ProxiedDatabase> extends CallHost {
     return result
   }
 
-  override get(key: Key, at: Version, call?: Call): Promise<VersionedValue | undefined> {
+  override get(key: Key, at: Version, call?: Call): ReadResult<VersionedValue> {
     this.#selfConflicts.noteGet(key)
     return this.#reader.get(key, at, call)
   }

@@ -6,7 +6,7 @@ import { storedValueOf } from '../level/formats.js'
 import { isObserved, type Level } from '../level/guarded-level.js'
 import { AbortError } from '../level/level-error.js'
 import { parseWriteOptions } from '../options/write-options.js'
-import { type Call, type DatabaseStore, getAt, type WriteOperation } from '../store/database-store.js'
+import { type Call, type DatabaseStore, getManyAt, type WriteOperation } from '../store/database-store.js'
 import { CallHost } from '../transactions/call-host.js'
 import {
   LazyTransactionProxy,
@@ -74,13 +74,13 @@ export class ReadModifyWriteRound {
   }
 
   /**
-   * Reads the key and writes it on the condition that it still has that version, which takes two
-   * requests. Returns the new version, or undefined if no call wrote anything.
+   * Reads the key and writes it on the condition that it still has that version, which takes at
+   * most two requests. Returns the new version, or undefined if no call wrote anything.
    */
   async runConditionally(): Promise<Version | undefined> {
-    const found = await getAt(this.#deps.store, this.#key, 0, (entry) => entry, this.#call)
+    const [found] = await getManyAt(this.#deps.store, [this.#key], 0, (entry) => entry, this.#call)
     const ifVersion = found?.version ?? 0
-    const get = async () => found
+    const get = () => found
     const view = new TransactionView({ at: ifVersion, isolation: 'snapshot', get, scan: this.#deps.store.scan })
     await this.#apply(view)
     const change = view.end()
@@ -118,7 +118,7 @@ export class ReadModifyWriteRound {
   async #apply(view: TransactionView): Promise<void> {
     this.outcomes.clear()
     this.hasTriedToWrite = false
-    let found = await view.get(this.#key)
+    let found = await view.read(this.#key)
     let hooked: { readonly lazy: LazyTransactionProxy<HookedView>; readonly scope: TransactionScope } | undefined
     let bytes = 0
     for (const call of this.#calls) {
@@ -136,7 +136,7 @@ export class ReadModifyWriteRound {
             await context.runInAsyncScope(() => tx.put(call.key(), value, options))
           } else view.write(this.#key, storedValueOf(call.valueEncoding.encode(value)), parseWriteOptions(lifetime))
           // A hook may have changed the value or its expiry.
-          found = await view.get(this.#key)
+          found = await view.read(this.#key)
           this.outcomes.set(call, { kind: 'written', value, events: hooked?.scope.takeEvents() ?? NO_EVENTS })
           if (this.#seemsExpired(found, view)) break
         }

@@ -2,6 +2,7 @@ import {
   assert,
   badRequest,
   type Cancellation,
+  isPromise,
   type Key,
   requestSlab,
   Slab,
@@ -87,11 +88,14 @@ export interface ReadCall {
   readonly cancellation?: Cancellation | undefined
 }
 
+/** A read that needs no wait may return its result at once. */
+export type ReadResult<Value> = Value | undefined | Promise<Value | undefined>
+
 export interface TransactionViewDeps {
   /** A snapshot that stays open until the transaction ends. */
   readonly at: Version
   readonly isolation: Isolation
-  readonly get: (key: Key, at: Version, call?: ReadCall) => Promise<VersionedValue | undefined>
+  readonly get: (key: Key, at: Version, call?: ReadCall) => ReadResult<VersionedValue>
   readonly scan: (plan: ScanPlan, call?: ReadCall) => Promise<ScanPage>
   /** Only for a transaction that counts. */
   readonly count?: ((plan: CountPlan, call?: ReadCall) => Promise<number>) | undefined
@@ -124,10 +128,15 @@ export class TransactionView {
     return this.#buffer.snapshot()
   }
 
-  get(key: Key, written?: WriteBufferSnapshot, call?: ReadCall): Promise<ViewedValue | undefined> {
+  async get(key: Key, written?: WriteBufferSnapshot, call?: ReadCall): Promise<ViewedValue | undefined> {
+    return await this.read(key, written, call)
+  }
+
+  /** Like {@link get}, but makes no promise if the host makes none. */
+  read(key: Key, written?: WriteBufferSnapshot, call?: ReadCall): ReadResult<ViewedValue> {
     if (!this.#buffer.has(key, written)) return this.#getStored(key, call)
     const own = this.#buffer.get(key, written)
-    return own?.by === undefined ? Promise.resolve(own) : this.#readSum(key, own, call)
+    return own?.by === undefined ? own : this.#readSum(key, own, call)
   }
 
   /** After a full page, `more` may be true although the transaction has deleted all other keys. */
@@ -246,8 +255,12 @@ export class TransactionView {
     return this.#valueOf(sumOf(key, stored, by!), stored ?? { ttlMs })
   }
 
-  async #getStored(key: Key, call: ReadCall | undefined): Promise<VersionedValue | undefined> {
-    const found = await this.#deps.get(key, this.at, call)
+  #getStored(key: Key, call: ReadCall | undefined): ReadResult<VersionedValue> {
+    const found = this.#deps.get(key, this.at, call)
+    return isPromise(found) ? found.then((later) => this.#noteRead(key, later)) : this.#noteRead(key, found)
+  }
+
+  #noteRead(key: Key, found: VersionedValue | undefined): VersionedValue | undefined {
     this.#reads.addKey(key, found !== undefined)
     return found
   }
