@@ -38,6 +38,8 @@ const READS: Record<string, (db: Database) => Promise<() => Promise<unknown>>> =
     return () => inner.get(['é', 1])
   },
   'a transaction': async (db) => () => db.transaction((tx) => tx.get('a')),
+  'a transaction that fails': async (db) => () =>
+    db.transaction(async (tx) => Promise.reject(await tx.get('a'))).catch((value) => value),
 }
 
 describe.for(Object.entries(READS))('%s', ([_, prepare]) => {

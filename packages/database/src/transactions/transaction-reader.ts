@@ -4,7 +4,10 @@ import type { ReadResult, TransactionHost } from '@cordillera/router'
 import type { Call, StoreTransactions } from '../store/database-store.js'
 import { GetReadAhead } from './get-read-ahead.js'
 
-/** The first remote gets of an attempt are plain requests, which small transactions share. */
+/**
+ * The first gets of an attempt need no pause, because the attempt ends with one. If they are remote,
+ * they are plain requests, which small transactions share.
+ */
 export const PLAIN_GETS = 16
 
 type Host = Pick<TransactionHost, 'get'> & Pick<StoreTransactions, 'tryGetSync' | 'scan' | 'pause'>
@@ -25,9 +28,11 @@ export class TransactionReader {
 
   get(key: Key, at: Version, call?: Call): ReadResult<VersionedValue> {
     const host = this.#host
+    this.#gets++
     const found = this.#tryGet(key, at)
     if (found === 'deferred') return host.get(key, at, call)
-    return host.pause()?.then(() => found) ?? found
+    const pause = this.#gets > PLAIN_GETS ? host.pause() : undefined
+    return pause === undefined ? found : pause.then(() => found)
   }
 
   /** Call this before the attempt's snapshot closes. */
@@ -40,7 +45,7 @@ export class TransactionReader {
   #tryGet(key: Key, at: Version): VersionedValue | undefined | 'deferred' {
     const found = this.#host.tryGetSync === undefined ? 'remote' : this.#host.tryGetSync(key, at)
     if (found !== 'remote') return found
-    if (++this.#gets <= PLAIN_GETS) return 'deferred'
+    if (this.#gets <= PLAIN_GETS) return 'deferred'
     if (this.#readAhead?.at !== at) {
       this.#readAhead?.endRun()
       this.#readAhead = new GetReadAhead(this.#host, at)

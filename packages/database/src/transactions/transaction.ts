@@ -118,6 +118,8 @@ class RunningTransaction<Tx extends ProxiedDatabase> extends CallHost {
     try {
       result = await runTransaction(this, this.#isolation, act, counts)
     } catch (error) {
+      // An attempt that fails has skipped the turn of the event loop at its end.
+      await this.pause()
       const needsAdvice = hasCode(error, 'TRANSACTION_CONFLICT') && this.#latest && hasUnwrittenReads(this.#latest)
       throw needsAdvice ? adviseSnapshot(error) : error
     }

@@ -97,7 +97,7 @@ export class KeyUpdateQueues {
     const startOf = (call: QueuedUpdate): number => Math.max(call.sinceMs!, queue.movedAtMs)
     const sinceMs = startOf(calls.findLast((call) => startOf(call) <= startOf(first) + SAME_DEADLINE_MS)!)
     const round = new ReadModifyWriteRound(
-      { store, sinceMs, afterEarlierReads, ...this.#views },
+      { store, sinceMs, afterEarlierReads, views: this.#views },
       calls.map(({ update }) => update),
     )
     // The holder of a lock must see the writes that its predecessor still has in flight.

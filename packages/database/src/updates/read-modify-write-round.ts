@@ -20,7 +20,8 @@ import { lifetimeOf, runChange, type UpdateCall } from './update-call.js'
 /** The view of a transaction, through which a round runs hooks. */
 export type HookedView = ProxiedDatabase & Pick<Level, 'put'>
 
-export interface RoundDeps extends TransactionProxyDeps<HookedView> {
+export interface RoundDeps {
+  readonly views: TransactionProxyDeps<HookedView>
   readonly store: DatabaseStore
   /** When the calls were made, which starts the deadline of their read. */
   readonly sinceMs: number
@@ -159,8 +160,8 @@ export class ReadModifyWriteRound {
 
   /** Unlike the database itself, a view takes writes while the database closes. */
   #openView(view: TransactionView) {
-    const scope = new TransactionScope(this.#deps.db, this.#deps.store.clock)
-    return { lazy: new LazyTransactionProxy(this.#deps, view, scope), scope }
+    const scope = new TransactionScope(this.#deps.views.db, this.#deps.store.clock)
+    return { lazy: new LazyTransactionProxy(this.#deps.views, view, scope), scope }
   }
 
   #writeIf(ifVersion: Version, mutations: readonly Mutation[]): Promise<Version> {
