@@ -2,7 +2,7 @@ import type { Key } from '@cordillera/base'
 import type { EngineSnapshot } from './state-engine.js'
 
 /** One engine snapshot for all slow reads between two batches. */
-export class SharedSnapshot {
+export class RefCountedSnapshot {
   readonly #snapshot: EngineSnapshot
   /** Includes the creator, until it calls {@link release}. */
   #users = 1
