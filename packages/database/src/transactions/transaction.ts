@@ -121,7 +121,7 @@ class RunningTransaction<Tx extends ProxiedDatabase> extends CallHost {
       // An attempt that fails has skipped the turn of the event loop at its end.
       await this.pause()
       const needsAdvice = hasCode(error, 'TRANSACTION_CONFLICT') && this.#latest && hasUnwrittenReads(this.#latest)
-      throw needsAdvice ? adviseSnapshot(error) : error
+      throw needsAdvice ? adviseSnapshot(error as CordilleraError) : error
     }
     if (sync || scope.wantsSync) await store.sync?.()
     scope.emitEvents()

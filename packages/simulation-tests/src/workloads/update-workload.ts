@@ -87,9 +87,11 @@ export class UpdateWorkload extends Workload {
         router.put(key, value, deadlineMs(), answer, { guard: guardedBy(options).guard, cancellation })
       },
       get transactions(): DatabaseStore['transactions'] {
+        const host = transactionHost(node, clock, deadlineMs())
         return {
           pause: () => undefined,
-          ...transactionHost(node, clock, deadlineMs()),
+          ...host,
+          get: async (key, at, call) => host.get(key, at, call),
           commit: (change, call) => router.transactions.commit(change, deadlineMs(), call?.cancellation),
         }
       },
