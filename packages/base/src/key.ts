@@ -81,7 +81,7 @@ export function hashOfKey(key: Key): number {
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
-export function isAscii(text: string): boolean {
-  for (let i = 0; i < text.length; i++) if (text.charCodeAt(i) > 0x7f) return false
+export function isAscii(text: string, start = 0): boolean {
+  for (let i = start; i < text.length; i++) if (text.charCodeAt(i) > 0x7f) return false
   return true
 }

@@ -1,4 +1,7 @@
-/** Reads the compound keys of the encoding `'tuple'`. The console uses it too, so it has no `Buffer`. */
+/**
+ * Reads the compound keys of the encoding `'tuple'`. The console uses it too, so it has no
+ * `Buffer`.
+ */
 import type { Key } from './key.js'
 import { tryUtf8Text } from './key-spelling.js'
 
@@ -13,7 +16,10 @@ const TRUE = 0x27
 const DOUBLE_BYTES = 8
 const scratch = new DataView(new ArrayBuffer(DOUBLE_BYTES))
 
-/** Returns the parts from the byte at `start` on, or undefined unless the encoding writes exactly these bytes. */
+/**
+ * Returns the parts from the byte at `start` on, or undefined unless the encoding writes exactly
+ * these bytes.
+ */
 export function tryReadTuple(key: Key, start: number, toBinary: (bytes: Key) => Uint8Array): unknown[] | undefined {
   const parts: unknown[] = []
   for (let at = start; at < key.length;) {
@@ -45,7 +51,9 @@ export function tryReadTuple(key: Key, start: number, toBinary: (bytes: Key) => 
   return parts
 }
 
-/** To sort by value, a positive number has its sign bit flipped, and a negative one all its bits. */
+/**
+ * To sort by value, a positive number has its sign bit flipped, and a negative one all its bits.
+ */
 function tryReadDouble(key: Key, at: number): number | undefined {
   if (at + DOUBLE_BYTES > key.length) return undefined
   const isNegative = key.charCodeAt(at) < 0x80

@@ -34,7 +34,10 @@ interface Scanned extends Level {
   [SPAN]?: KeySpan
 }
 
-/** Returns `DatabaseIterator` with another prototype, so that `instanceof` agrees with Level's types. */
+/**
+ * Returns `DatabaseIterator` with another prototype, so that `instanceof` agrees with Level's
+ * types.
+ */
 function instanceOf(prototype: object): typeof DatabaseIterator {
   class LevelIterator extends DatabaseIterator {}
   Object.defineProperties(LevelIterator.prototype, Object.getOwnPropertyDescriptors(DatabaseIterator.prototype))
@@ -42,7 +45,9 @@ function instanceOf(prototype: object): typeof DatabaseIterator {
   return LevelIterator
 }
 
-/** Level's kind of `AbstractIterator` that can wait for its database to open. It is not exported. */
+/**
+ * Level's kind of `AbstractIterator` that can wait for its database to open. It is not exported.
+ */
 const DEFERRABLE: object = new AbstractLevel({ encodings: { utf8: true } }).iterator().constructor.prototype
 
 const METHODS = {
@@ -86,7 +91,10 @@ export function openIterator(
   })
 }
 
-/** Replaces the iterators of `abstract-level`. It is a mixin, because databases and sublevels have different bases. */
+/**
+ * Replaces the iterators of `abstract-level`. It is a mixin, because databases and sublevels have
+ * different bases.
+ */
 // biome-ignore lint/suspicious/noExplicitAny: TypeScript requires this signature of a mixin.
 export function withIterators<Base extends new (...args: any[]) => object>(base: Base): Base {
   return class extends base {

@@ -29,7 +29,10 @@ export interface ScanOptions extends SnapshotOption {
   readonly signal: AbortSignal | undefined
 }
 
-/** Holds the snapshot of one iterator, and reads pages at it. Its `signal` and `close()` cancel them. */
+/**
+ * Holds the snapshot of one iterator, and reads pages at it. Its `signal` and `close()` cancel
+ * them.
+ */
 export class SnapshotScanner implements PageSource {
   readonly #host: ScanHost
   readonly #options: ScanOptions

@@ -2,10 +2,10 @@ import { Buffer } from 'node:buffer'
 import {
   asBuffer,
   CordilleraError,
+  isAscii,
   type Key,
   keyFromBytes,
   keyFromText,
-  keyToText,
   prefixEnd,
   requestSlab,
   unpooledCopy,
@@ -67,8 +67,8 @@ export function keyOf(prefix: Key, key: Formatted, within: Key = ''): Key {
 
 export function formatKey(key: Key, prefixLength: number, format: Format): Formatted {
   const own = key.slice(prefixLength)
-  // Invalid UTF-8 decodes to replacement characters.
-  if (format === 'utf8') return keyToText(own) ?? Buffer.from(own, 'latin1').toString('utf8')
+  // V8 reads the whole key faster than its slice. Invalid UTF-8 decodes to replacement characters.
+  if (format === 'utf8') return isAscii(key, prefixLength) ? own : Buffer.from(own, 'latin1').toString('utf8')
   // The application may keep the key, so it must not be a view of Node's pool.
   const bytes = Buffer.allocUnsafeSlow(own.length)
   bytes.write(own, 'latin1')
@@ -81,7 +81,10 @@ export function decodeKey<K>(key: Key, prefixLength: number, encoding: Encoding<
   return encoding.decode(formatKey(key, prefixLength, encoding.format))
 }
 
-/** Like {@link decodeKey}, for a value. Our `msgpack` keeps no part of its input, so it needs no copy. */
+/**
+ * Like {@link decodeKey}, for a value. Our `msgpack` keeps no part of its input, so it needs no
+ * copy.
+ */
 export function decodeValue<V>(value: Uint8Array, encoding: Encoding<V>): V {
   return encoding.decode(encoding.decode === LEVEL_MSGPACK.decode ? value : formatValue(value, encoding.format))
 }
