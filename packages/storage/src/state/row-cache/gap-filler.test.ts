@@ -32,6 +32,14 @@ it.each([false, true])('reads only a part of a large gap (reverse: %s)', async (
   expect([await model.read({ ...span, limit: 100 }), await model.read({ ...span, limit: 400 })]).toEqual([true, false])
 })
 
+it.each([false, true])('reads past a lone page (reverse: %s)', async (reverse) => {
+  const model = await afterMisses()
+  await scan(model, { start: keyOf(400), end: keyOf(410) })
+  const span = { start: keyOf(100), end: keyOf(800) }
+  await scan(model, { ...span, reverse })
+  expect(await model.read({ ...span, limit: 1_000 })).toBe(true)
+})
+
 it('caches nothing from a damaged gap, and fails no scan that ends before it', async () => {
   const model = await afterMisses()
   const batch = model.engine.batch()
