@@ -74,7 +74,7 @@ export async function scanAll(gateway: Gateway, plan: ScanPlan, deadlineMs: numb
 }
 
 async function scanPage({ router, syncReader }: Gateway, plan: ScanPlan, deadlineMs: number): Promise<ScanPage> {
-  const direct = await new Promise<ScanPage | undefined>((resolve) => syncReader!.scan(plan, resolve))
+  const direct = await new Promise<ScanPage | undefined>((resolve) => syncReader!.scan(plan, false, resolve))
   return direct ?? router.scan(plan, deadlineMs)
 }
 
