@@ -8,7 +8,7 @@ import { abort, onAbort } from '../waiting.js'
 import { borrowSnapshot, type IteratorSnapshot, NO_SNAPSHOT, type SnapshotOption } from './database-snapshot.js'
 import { PAGE_BYTES_MAX, type PageSource } from './scan-page-reader.js'
 
-/** What iterators need of their database. */
+/** The parts of a database that its iterators use. */
 export interface ScanHost {
   readonly db: Level
   /** The span of the keyspace. */

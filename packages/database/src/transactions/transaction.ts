@@ -98,7 +98,7 @@ class RunningTransaction<Tx extends ProxiedDatabase> extends CallHost {
     this.#deps = deps
     this.#isolation = isolation
     this.#cancellation = cancellation
-    // What the reader fetches ahead is no read of the function, so it has a host of its own.
+    // The reader has its own host, because its prefetches do not count as the function's reads.
     this.#reader = new TransactionReader(new CallHost(transactions, undefined, cancellation))
     this.#selfConflicts = new SelfConflictDetector(deps.store.source, isolation === 'serializable')
   }
