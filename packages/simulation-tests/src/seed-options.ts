@@ -25,7 +25,8 @@ const FAULTS_BY_PROFILE = {
 /**
  * Derives options from a seed. The `swarm` profile enables a random half of all fault kinds (Groce
  * et al., "Swarm Testing", ISSTA 2012). `upgrade` adds a rolling upgrade to that. `locks`,
- * `etcd` and `counters` have only their own clients. `lone` starts with one node. The other profiles enable one family each.
+ * `etcd` and `counters` have only their own clients. `lone` starts with one node. The other profiles
+ * enable one family each.
  */
 export function drawOptions(seed: number, profile: Profile): SeedOptions {
   if (profile === 'upgrade') return withUpgrade(drawOptions(seed, 'swarm'))
