@@ -147,3 +147,9 @@ it("a write through a sublevel of a transaction reaches the parent's hook", asyn
   await child.transaction((tx) => tx.put('a', ''))
   expect(await parent.keys().all()).toEqual(['!child!a', 'seen'])
 })
+
+it('a sublevel finds its keys if its separator is not ASCII', async () => {
+  const sublevel = db.sublevel('s', { separator: '!é' })
+  await sublevel.put('a', '1')
+  expect([await sublevel.get('a'), await sublevel.has('a')]).toEqual(['1', true])
+})

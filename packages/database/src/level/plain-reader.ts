@@ -1,4 +1,4 @@
-import { isPromise, type Key } from '@cordillera/base'
+import { isPromise, type Key, keyFromText } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import { decodeError } from './decode-errors.js'
 import { decodeValue, type Encoding, type Encodings, type Formatted, requireKey } from './formats.js'
@@ -24,7 +24,7 @@ export class PlainReader {
 
   constructor(level: Encodings, root: PlainReads) {
     this.#root = root
-    this.#prefix = level.prefix ?? ''
+    this.#prefix = keyFromText(level.prefix ?? '')
     this.#keyEncoding = level.keyEncoding()
     this.#valueEncoding = level.valueEncoding()
   }
