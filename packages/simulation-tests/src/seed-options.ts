@@ -232,7 +232,9 @@ function withLoneNode(calm: SeedOptions): SeedOptions {
   const late = calm.seed % 3 === 0 ? 2 : 0
   const kinds = [...PROCESS_FAULTS, 'power-loss', 'stall', 'slow-disk', 'state-stall', 'split', 'merge']
   if (late > 0) kinds.push('transfer', 'isolate')
-  const drawn = kinds.filter(() => random.below(2) === 0)
+  // Clients set their deadlines by the cluster's clock. If the only gateway's clock drifted ahead,
+  // every call would arrive after its deadline.
+  const drawn = kinds.filter((kind) => random.below(2) === 0 && kind !== 'drift')
   return {
     ...calm,
     profile: 'lone',
