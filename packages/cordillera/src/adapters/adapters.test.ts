@@ -387,7 +387,11 @@ it.each(['database', 'sublevel'])('in an outage, close() waits for one queued ca
   const outage = vitest.vi.spyOn(RouterBackedStore.prototype, 'get').mockImplementation((_key, _at, done) => {
     void setImmediate().then(() => done(unavailable('no node answers'), undefined))
   })
-  vitest.onTestFinished(() => outage.mockRestore())
+  const remote = vitest.vi.spyOn(RouterBackedStore.prototype, 'direct', 'get').mockReturnValue(undefined)
+  vitest.onTestFinished(() => {
+    outage.mockRestore()
+    remote.mockRestore()
+  })
   const calls = Promise.allSettled([
     store.delete('page'),
     store.delete('page'),

@@ -55,8 +55,9 @@ describe.each([
   it('does not pass a write whose timestamp is still on its way to the leader', async () => {
     world = await WatchFixture.start({ nodes: 1, limits })
     const watcher = await world.watch()
-    const { throttle } = world.replicaOf(world.leaderOf('1'), '1')!.shared
+    const { throttle, timestamps } = world.replicaOf(world.leaderOf('1'), '1')!.shared
     let arrive: (() => void) | undefined
+    vi.spyOn(timestamps as Required<typeof timestamps>, 'tryIssue').mockReturnValue(0)
     vi.spyOn(throttle, 'requestForWrites').mockImplementationOnce((writes) => {
       world.node.snapshots.open(0, world.deadlineMs, (_, at) => {
         const claim = writes.claim()!
