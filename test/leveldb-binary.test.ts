@@ -69,13 +69,13 @@ test('a bundle beside stock binaries fails, and names the setting for the bundle
 
 test('each system gets its own binary, and each binary has a system', () => {
   const folder = inRepository('packages/cordillera/dist/checked-level')
-  function binaryOf(platform: string, arch: string, { arm_version = '', isAlpine = false } = {}): string {
+  function binaryOf(platform: string, arch: string, { isAlpine = false } = {}): string {
     const module = { exports: '' }
     const dlopen = (addon: typeof module, path: string) => Object.assign(addon, { exports: path })
     runInNewContext(readFileSync(join(folder, 'binding.js'), 'utf8'), {
       module,
       __dirname: folder,
-      process: { platform, arch, config: { variables: { arm_version } }, dlopen },
+      process: { platform, arch, dlopen },
       require: () => ({ ...posix, existsSync: (path: string) => isAlpine && path === '/etc/alpine-release' }),
     })
     return module.exports.split('/prebuilds/')[1]!
@@ -83,15 +83,11 @@ test('each system gets its own binary, and each binary has a system', () => {
   expect(binaryOf('darwin', 'x64')).toBe(binaryOf('darwin', 'arm64'))
   const files = readdirSync(join(folder, 'prebuilds'), { recursive: true, encoding: 'utf8' })
   expect([
-    binaryOf('android', 'arm', { arm_version: '7' }),
     binaryOf('android', 'arm64'),
     binaryOf('darwin', 'arm64'),
-    binaryOf('linux', 'arm', { arm_version: '6' }),
-    binaryOf('linux', 'arm', { arm_version: '7' }),
     binaryOf('linux', 'arm64'),
     binaryOf('linux', 'x64', { isAlpine: true }),
     binaryOf('linux', 'x64'),
-    binaryOf('win32', 'ia32'),
     binaryOf('win32', 'x64'),
   ]).toEqual(
     files

@@ -39,9 +39,7 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
       - if: matrix.part == 'binaries'
         run: |
-          sudo dpkg --add-architecture i386 && sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends libstdc++6-arm64-cross libstdc++6-armhf-cross \
-            libatomic1-armhf-cross llvm qemu-user wine wine32:i386 wine64
+          sudo apt-get install --yes --no-install-recommends libstdc++6-arm64-cross llvm qemu-user wine wine64
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/sigtool" --override-channels \
             --channel conda-forge sigtool
           echo "$RUNNER_TEMP/sigtool/bin" >> "$GITHUB_PATH"

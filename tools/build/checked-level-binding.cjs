@@ -11,8 +11,7 @@ const { platform, arch } = process
 function prebuiltName() {
   if (platform === 'darwin') return 'darwin-x64+arm64/checked-level.node'
   let tag = ''
-  if (arch === 'arm') tag = `.armv${Reflect.get(process.config.variables, 'arm_version')}`
-  else if (arch === 'arm64') tag = '.armv8'
+  if (arch === 'arm64') tag = '.armv8'
   else if (platform === 'linux' && existsSync('/etc/alpine-release')) tag = '.musl'
   return `${platform}-${arch}/checked-level${tag}.node`
 }

@@ -8,9 +8,11 @@ import { BINARIES, checkedBinary } from './leveldb-edits.mjs'
 const require = createRequire(import.meta.url)
 const MAC = 'darwin-x64+arm64/classic-level.node'
 
-it('has edits for every binary of classic-level', () => {
+it('has edits for every 64-bit binary of classic-level', () => {
   const prebuilds = join(dirname(require.resolve('classic-level')), 'prebuilds')
-  const names = readdirSync(prebuilds, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.node'))
+  const names = readdirSync(prebuilds, { recursive: true, encoding: 'utf8' }).filter(
+    (name) => name.endsWith('.node') && !/-(arm|ia32)\b/.test(name),
+  )
   expect(Object.keys(BINARIES).sort()).toEqual(names.map((name) => name.replace(sep, '/')).sort())
 })
 
