@@ -1,7 +1,9 @@
 import { Buffer } from 'node:buffer'
+import { readv } from 'node:fs'
 import { type FileHandle, open, readFile } from 'node:fs/promises'
 import { isIPv4 } from 'node:net'
 import { endianness } from 'node:os'
+import { promisify } from 'node:util'
 
 /** A connection, as the socket that accepted it names its ends. */
 export interface Connection {
@@ -29,6 +31,9 @@ const BUFFERS = 256
  */
 const ROW = / 0[145] (?<=(\S+ \S+) .. )\S+ \S+ \S+ +(\d+) +\d+ (\d+) /g
 const IPV4_MAPPED = '::ffff:'
+
+/** Replaces `file.readv`, which does not work on these files under Yarn's Plug'n'Play. */
+const readBuffers = promisify(readv)
 
 /**
  * The TCP sockets of this network namespace, as Linux lists them (`proc_net(5)`). The files stay
@@ -90,7 +95,7 @@ export class SocketList {
     })
     let partialRow = ''
     for (let position = 0; wanted.size > 0;) {
-      const { bytesRead } = await file.readv(this.#buffers, position)
+      const { bytesRead } = await readBuffers(file.fd, this.#buffers, position)
       if (bytesRead === 0) return
       position += bytesRead
       const text = partialRow + this.#bytes.toString('latin1', 0, bytesRead)
