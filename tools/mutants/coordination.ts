@@ -102,6 +102,15 @@ export const coordinationMutants: readonly Mutant[] = [
     test: 'packages/cordillera/src/library/sessions',
   },
   {
+    name: 'holder-reads-plainly-without-a-timestamp',
+    row: 'rule: a new holder waits for the writes of the old one',
+    file: 'packages/database/src/store/call-sequencer.ts',
+    find: 'if (holdsLock(source))',
+    put: 'if (false)',
+    test: 'packages/cordillera/src/library/sessions',
+    title: 'every keyspace of a holder',
+  },
+  {
     name: 'renewals-wait-in-the-window',
     row: 'rule: renewals overtake the calls of the application',
     file: 'packages/cordillera/src/library/in-flight-limiter.ts',

@@ -69,6 +69,12 @@ export const directReadMutants: readonly Mutant[] = [
     test,
     ...slowDisk,
   },
-  { name: 'results-never-wait', find: '? this.nextTurn : undefined', put: '? undefined : undefined', ...inBudget },
+  {
+    name: 'results-never-wait',
+    find: '? this.nextTurn : undefined',
+    put: '? undefined : undefined',
+    ...inBudget,
+    test: 'packages/cordillera/src/library/turn-budget',
+  },
   { name: 'burst-reads-in-one-turn', find: 'return !this.#isSpent', put: 'return true', title: 'a burst', ...inBudget },
 ]
