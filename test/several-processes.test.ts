@@ -124,7 +124,7 @@ test('a sharer takes over from a thread whose descriptors are not tracked, as in
   expect(await db.get('count')).toBe(1)
 })
 
-test('an owner that has read its files keeps them against a container without flock', async ({ skip }) => {
+test('an owner that has read its files keeps them against another container', async ({ skip }) => {
   const container = ['--map-root-user', '--net']
   if (spawnSync('unshare', [...container, 'true']).status !== 0) skip('needs network namespaces')
   const location = scratchDirectory()
@@ -132,7 +132,6 @@ test('an owner that has read its files keeps them against a container without fl
   await db.put('count', 1)
   for (const folder of ['owner-lock', 'state']) readFileSync(join(location, folder, 'LOCK'))
   const program = `
-    require('node:child_process').spawn = () => undefined
     const db = require('cordillera').open(process.argv[1], { valueEncoding: 'json' })
     db.put('count', 2).then(() => db.close())`
   await promisify(execFile)('unshare', [...container, process.execPath, '-e', program, location])

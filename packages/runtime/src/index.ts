@@ -50,7 +50,6 @@ export {
 } from './directory/directory-contents.js'
 export { lockDirectory } from './directory/directory-lock.js'
 export { DirectoryLossDetector } from './directory/directory-loss-detector.js'
-export { flockHint } from './directory/flock.js'
 export { describeOwner, type Owner, SHARING, tryReadOwner, writeOwner } from './directory/owner-file.js'
 export { explainOpenFailure, invalidConfig, isError, lackOfSpaceIn, messageOf } from './errors.js'
 export { CheckedLevel } from './leveldb/checked-level.js'

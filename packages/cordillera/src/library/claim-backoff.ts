@@ -1,7 +1,7 @@
 const PAUSE_MS_MAX = 1_000
 
 /**
- * Spaces out the attempts to own a directory that is in use, because each may start a process to
+ * Spaces out the attempts to own a directory that is in use, because each may open a LevelDB to
  * take the lock. A pause is half of the time waited so far, so a short wait stays short.
  */
 export class ClaimBackoff {

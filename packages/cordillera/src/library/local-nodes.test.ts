@@ -1,9 +1,7 @@
-import { spawnSync } from 'node:child_process'
-import { mkdtemp, open, rm, symlink } from 'node:fs/promises'
+import { mkdtemp, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { PauseAwareClock } from '@cordillera/runtime'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { useNode } from './local-nodes.js'
 import { startStandaloneNode } from './standalone-node.js'
 
@@ -37,18 +35,4 @@ it('shares one node between a directory and a symbolic link to it', async () => 
   } finally {
     await rm(root, { recursive: true, force: true })
   }
-})
-
-it.runIf(process.platform === 'linux')('names flock if another program holds it on the directory', async ({ skip }) => {
-  const location = await mkdtemp(join(tmpdir(), 'cordillera-nodes-'))
-  const directory = await open(location)
-  onTestFinished(async () => {
-    vi.restoreAllMocks()
-    await directory.close()
-    await rm(location, { recursive: true })
-  })
-  if (spawnSync('flock', ['0'], { stdio: [directory.fd] }).status !== 0) skip('needs flock')
-  const now = vi.spyOn(PauseAwareClock.prototype, 'now').mockReturnValue(0)
-  const start = (path: string) => startStandaloneNode(path).finally(() => now.mockReturnValue(60_000))
-  await expect(useNode(location, { ...request, start })).rejects.toThrow(/cannot be shared.*holds flock/)
 })

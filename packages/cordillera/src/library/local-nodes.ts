@@ -6,7 +6,6 @@ import { LevelError } from '@cordillera/database'
 import {
   delay,
   describeOwner,
-  flockHint,
   holdsDatabase,
   messageOf,
   PauseAwareClock,
@@ -77,7 +76,6 @@ export async function ownOrShare(
   const deadlineMs = clock.now() + OWNER_WAIT_MS
   const backoff = new ClaimBackoff()
   let refusals = 0
-  let hint = ''
   while (clock.now() < deadlineMs) {
     try {
       if (backoff.isDue(clock.now())) return await start(path)
@@ -88,14 +86,13 @@ export async function ownOrShare(
       const mayWait = pid === undefined || (isShared === true && sharedWith === 'processes')
       // The first attempt may still have seen the file of a dead owner.
       if (++refusals > 5 && !mayWait) throw locked(error)
-      hint = flockHint(error)
       backoff.onRefused(clock.now())
     }
     const sharer = sharedWith === 'processes' ? await tryShare(path, ifOwnerless) : undefined
     if (sharer !== undefined) return sharer
     await delay(REDIAL_MS)
   }
-  throw await unreachable(path, hasFailedToListen(path) ? NO_SOCKET : NO_ANSWER + hint)
+  throw await unreachable(path, hasFailedToListen(path) ? NO_SOCKET : NO_ANSWER)
 }
 
 export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<DirectorySharingClient | undefined> {

@@ -18,7 +18,7 @@ import {
 import { checkLocation, locked, useNode } from './local-nodes.js'
 import { startStandaloneNode } from './standalone-node.js'
 
-/** A child that another thread forks, as `open()` does, keeps our old locks until it has started. */
+/** A child that another thread forks keeps our old locks until it has started. */
 const UNKNOWN_OWNER_WAIT_MS = 1_000
 
 /**

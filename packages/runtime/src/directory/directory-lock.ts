@@ -1,15 +1,5 @@
 import { once } from 'node:events'
-import {
-  closeSync,
-  constants,
-  fstatSync,
-  openSync,
-  readdirSync,
-  readFileSync,
-  readlinkSync,
-  realpathSync,
-  statSync,
-} from 'node:fs'
+import { closeSync, constants, fstatSync, openSync, readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -69,18 +59,9 @@ export async function lockDirectory(path: string): Promise<Unlock> {
  * it again would drop the process's POSIX lock. Always false on Windows.
  */
 export function isOpenInThisProcess(path: string): boolean {
-  return descriptorsOf(path).length > 0
-}
-
-/** Like {@link isOpenInThisProcess}, but ignores a descriptor without a lock. Only for Linux. */
-export function isLockedByThisProcess(path: string): boolean {
-  return descriptorsOf(path).some((fd) => orUndefined(() => readFileSync(`/proc/self/fdinfo/${fd}`).includes('lock:')))
-}
-
-function descriptorsOf(path: string): string[] {
   const file = orUndefined(() => statSync(path, { bigint: true }))
-  if (file === undefined) return []
-  return (orUndefined(() => readdirSync('/dev/fd')) ?? []).filter((fd) => {
+  if (file === undefined) return false
+  return (orUndefined(() => readdirSync('/dev/fd')) ?? []).some((fd) => {
     const open = orUndefined(() => fstatSync(Number(fd), { bigint: true }))
     return open?.ino === file.ino && open.dev === file.dev
   })

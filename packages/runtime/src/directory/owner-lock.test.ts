@@ -9,11 +9,10 @@ import { CheckedLevel } from '../leveldb/checked-level.js'
 import { claimDirectory } from './claim-directory.js'
 import { OWNER_LOCK } from './directory-contents.js'
 
-// Containers without the program `flock` see none of these locks.
-vi.mock('./flock.js', () => ({ tryFlock: async () => undefined }))
+// Another container sees none of these locks.
 vi.mock('./directory-lock.js', () => ({ lockDirectory: async () => () => {} }))
 
-describe.runIf(process.platform === 'linux')('between containers without flock', () => {
+describe.runIf(process.platform === 'linux')('between containers', () => {
   let root: string
   let path: string
   let mounts = 0
