@@ -7,6 +7,7 @@ const BENCHMARKS = {
   ycsb: 'YCSB, bank transfers and metering, beside PostgreSQL if it is installed',
   embedded: 'open() against classic-level',
   peers: 'open() against lmdb and SQLite if they are installed, and other checkouts',
+  programs: 'programs from npm on open() and on classic-level',
   features: 'the CPU time of every feature, through every interface',
   failover: 'how long writes wait when a node is killed or stops',
   overload: 'more writes than the cluster can handle',

@@ -13,6 +13,7 @@ export const COMMANDS = [
   'embedded --only start,memory,disk --entries 1000000',
   'peers --seconds 0.7 --warmup 3',
   'peers --keys 640000 --text 1000 --only scan,get --callers 64 --seconds 0.7 --warmup 3',
+  'programs --rounds 3',
   'ranges --puts-only --ranges 1,32,2000,10000',
   'scale-out --cases put,get,new-keys',
   'failover --kills 10',
