@@ -176,7 +176,7 @@ export const rangeMutants: readonly Mutant[] = [
     name: 'small-segment-grows-on-a-full-disk',
     row: 'rule: the log uses its prepared space before it extends a file',
     file: 'packages/storage/src/log/log-batch-writer.ts',
-    find: 'canLeave ? Math.min(allocatedBytes, segmentBytes) : segmentBytes',
+    find: 'canLeave ? Math.min(end, segmentBytes) : segmentBytes',
     put: 'segmentBytes',
     test: 'packages/storage/src/log/small-segments',
   },

@@ -63,9 +63,38 @@ export function prefixEnd(prefix: Key, match?: PrefixMatch): Key | undefined {
   return prefix.slice(0, last) + String.fromCharCode(prefix.charCodeAt(last) + 1)
 }
 
-/** Sorts the keys, because a `Set` is slower: V8 interns every string that it is given. */
+/** `toString` and `write` end in these methods, but their checks take longer than a key does. */
+interface Latin1Buffer extends Buffer {
+  latin1Slice(start: number, end: number): string
+  latin1Write(text: string, offset: number): number
+}
+
+/** Reads the key in `[start, end)`, which must lie within `source`. */
+export function keyAt(source: Buffer, start: number, end: number): Key {
+  return (source as Latin1Buffer).latin1Slice(start, end)
+}
+
+/** From this length on, one native call handles a key faster than a loop over its characters. */
+const LONG_KEY_BYTES = 24
+
+/** Copies the key's bytes. `target` must have room for them. */
+export function copyKey(key: Key, target: Buffer, at: number): void {
+  if (key.length >= LONG_KEY_BYTES) (target as Latin1Buffer).latin1Write(key, at)
+  else for (let i = 0; i < key.length; i++) target[at + i] = key.charCodeAt(i)
+}
+
+/**
+ * Sorts the hashes of the keys, and the keys themselves only if two hashes are equal. A `Set` is
+ * slower, because V8 interns every string that it is given.
+ */
 export function hasDuplicateKey(items: readonly { readonly key: Key }[]): boolean {
   if (items.length <= 2) return items.length === 2 && items[0]!.key === items[1]!.key
+  const hashes = new Int32Array(items.length)
+  for (let i = 0; i < items.length; i++) hashes[i] = seededHashOfKey(items[i]!.key, 0)
+  hashes.sort()
+  let distinct = 1
+  while (distinct < hashes.length && hashes[distinct] !== hashes[distinct - 1]) distinct++
+  if (distinct === hashes.length) return false
   return items
     .map(({ key }) => key)
     .sort()
@@ -79,9 +108,35 @@ export function hashOfKey(key: Key): number {
   return (hash ^ (hash >>> 16)) & 0x3fffffff
 }
 
+/** Holds a long key while it is hashed, so that it can be read four bytes at a time. */
+const hashedWords = new Int32Array(1024)
+const hashedBytes = Buffer.from(hashedWords.buffer) as Latin1Buffer
+
+/**
+ * Not cryptographic, but keys crafted to collide under one seed do not collide under others. The
+ * result depends on the byte order of the machine, so it must not be stored.
+ */
+export function seededHashOfKey(key: Key, seed: number): number {
+  let hash = seed
+  const words = key.length < LONG_KEY_BYTES ? 0 : hashedBytes.latin1Write(key, 0) >> 2
+  for (let i = 0; i < words; i++) {
+    // One round would pass on a change of the highest bit in the same way for every seed.
+    hash = Math.imul(hash ^ hashedWords[i]!, 0x85ebca6b)
+    hash = Math.imul(hash ^ (hash >>> 15), 0xc2b2ae35)
+    hash ^= hash >>> 13
+  }
+  for (let i = 4 * words; i < key.length; i++) {
+    hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
+    hash ^= hash >>> 15
+  }
+  hash = Math.imul(hash, 0x2c1b3c6d)
+  return hash ^ (hash >>> 13)
+}
+
+const NOT_ASCII = /[\x80-\uffff]/g
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 export function isAscii(text: string, start = 0): boolean {
-  for (let i = start; i < text.length; i++) if (text.charCodeAt(i) > 0x7f) return false
-  return true
+  NOT_ASCII.lastIndex = start
+  return !NOT_ASCII.test(text)
 }

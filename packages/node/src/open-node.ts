@@ -45,6 +45,7 @@ export async function openNode<T>(
     logger,
     freeBytesMin: () => logListeners.replicas?.storeMonitor.shortBytes ?? config.replicas.store.diskReserveBytes,
     hasPeers: !isStandalone(config),
+    syncsRarely: config.skipsSyncs,
     ...config.log,
     onRecovered: (recovered) => checkLog(opened, recovered, config),
     onEntriesDurable: platform.observer?.onEntriesDurable,

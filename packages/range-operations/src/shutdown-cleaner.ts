@@ -44,6 +44,7 @@ export class ShutdownCleaner {
   }
 
   beforeClose(): Promise<void> {
+    this.#deps.stateStore.expectClose()
     return this.#clean(TIME_LIMIT.msMin)
   }
 

@@ -6,6 +6,7 @@ import {
   type Key,
   keyFromBytes,
   keyFromText,
+  NO_BYTES,
   prefixEnd,
   requestSlab,
   unpooledCopy,
@@ -22,7 +23,10 @@ export type Formatted = string | Buffer | Uint8Array
 
 /** Prefixes a range bound or seek target. Unlike keys, these have no size limit. */
 export function boundOf(prefix: Key, key: Formatted): Key {
-  return prefix + (typeof key === 'string' ? keyFromText(key) : keyFromBytes(key))
+  if (typeof key !== 'string') return prefix + keyFromBytes(key)
+  // Reading a concatenated string makes V8 copy it. Reading the whole key saves a second copy.
+  const joined = prefix + key
+  return isAscii(joined, prefix.length) ? joined : prefix + keyFromText(key)
 }
 
 export interface Encoding<T = unknown> {
@@ -99,6 +103,7 @@ export function formatValue(value: Uint8Array, format: Format): Formatted {
  * Node's pool, because a write may wait long.
  */
 export function storedValueOf(value: Formatted): Uint8Array {
+  if (value.length === 0) return NO_BYTES
   const length = typeof value === 'string' ? Buffer.byteLength(value) : value.length
   if (length > VALUE_BYTES_MAX) {
     const detail = `the value has ${length} bytes; the limit is ${VALUE_BYTES_MAX}`

@@ -1,4 +1,4 @@
-import type { Key, Version } from '@cordillera/base'
+import { type Key, NO_BYTES, type Version } from '@cordillera/base'
 import { expiryOfPut, isExpired } from '../data/expiry.js'
 
 /**
@@ -16,7 +16,7 @@ export class MvccWrite {
 
   /** An undefined value deletes the key. */
   static of(key: Key, version: Version, value: Uint8Array | undefined, ttlMs?: number, until?: Version): MvccWrite {
-    if (value === undefined) return new MvccWrite(key, version, NOTHING, 0, DELETED)
+    if (value === undefined) return new MvccWrite(key, version, NO_BYTES, 0, DELETED)
     const expiresAt = expiryOfPut(version, ttlMs, until)
     if (expiresAt === undefined) return new MvccWrite(key, version, value, 0, value.length)
     return new ExpiringWrite(key, version, value, 0, value.length, expiresAt)
@@ -47,9 +47,10 @@ export class MvccWrite {
     return this.end === DELETED ? 0 : this.end - this.start
   }
 
-  /** Allocates a new view on every call. */
+  /** Allocates a new view on every call, unless the value is empty. */
   get value(): Uint8Array | undefined {
-    return this.end === DELETED ? undefined : this.source.subarray(this.start, this.end)
+    if (this.end === DELETED) return undefined
+    return this.end === this.start ? NO_BYTES : this.source.subarray(this.start, this.end)
   }
 
   /** The version that a reader at a later timestamp sees; 0 if deleted or expired. */
@@ -76,4 +77,3 @@ export class ExpiringWrite extends MvccWrite {
 export class TtlRenewalWrite extends ExpiringWrite {}
 
 export const DELETED = -1
-const NOTHING = new Uint8Array(0)

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, type Version } from '@cordillera/base'
+import { asBuffer, type Version, writeU32 } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import type { Expiring } from './expiry.js'
 
@@ -18,8 +18,13 @@ export interface VersionedValue extends Expiring {
 }
 
 export function encodeStoredValue(version: Version, value: Uint8Array, expiresAt?: Version): Uint8Array {
-  const target = Buffer.allocUnsafe(STORED_VALUE_HEADER_BYTES_MAX + value.length)
-  return target.subarray(0, writeStoredValue(target, version, value, expiresAt))
+  const target = Buffer.allocUnsafe(storedValueBytes(value, expiresAt))
+  writeStoredValue(target, version, value, expiresAt)
+  return target
+}
+
+export function storedValueBytes(value: Uint8Array, expiresAt?: Version): number {
+  return HEADER_BYTES + (expiresAt === undefined ? 0 : VERSION_BYTES) + value.length
 }
 
 /** `target` must be large enough. Returns the number of bytes written. */
@@ -55,7 +60,7 @@ export function expiryOfStored(bytes: Uint8Array): Version | undefined {
 
 function writeVersion(target: Buffer, at: number, version: Version): void {
   const high = Math.floor(version / 0x1_0000_0000)
-  target.writeUInt32LE(version >>> 0, at)
+  writeU32(target, at, version >>> 0)
   target[at + 4] = high
   target[at + 5] = high >>> 8
   target[at + 6] = high >>> 16

@@ -111,6 +111,7 @@ const action: fc.Arbitrary<Action> = fc.oneof(
 const sizing = fc.record({
   smallSegmentBytes: fc.constantFrom(6 << 10, 8 << 10, 32 << 10),
   grownSegmentBytes: fc.constantFrom(8 << 10, 16 << 10, 32 << 10),
+  syncsRarely: fc.boolean(),
   prepareAfterMs: fc.constantFrom(0, 0, 3_600_000),
   freeBytesMin: fc.constantFrom(0, 0, 0, 2 * DISK_BYTES).map((bytes) => () => bytes),
 })

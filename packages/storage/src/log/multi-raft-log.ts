@@ -46,6 +46,8 @@ export interface MultiRaftLogOptions extends RecoveryOptions {
   readonly prepareAfterMs?: number
   /** Zeroing pauses while the disk has less free space than this. Default: 0. */
   readonly freeBytesMin?: () => number
+  /** True if most batches go through `flushUnsynced`, so that zeroing is not worth its cost. */
+  readonly syncsRarely?: boolean | undefined
   /** Called after every batch, even an empty one. */
   readonly syncObserver?: (sample: SyncSample) => void
   /** Gets the last batch with entries as soon as it is durable, before its flush resolves. */

@@ -26,6 +26,7 @@ export interface SegmentPoolOptions {
   readonly zeroChunkBytes: number
   readonly sparesMax: number
   readonly freeBytesMin: () => number
+  readonly syncsRarely?: boolean | undefined
   readonly onFailure: (error: unknown) => void
 }
 
@@ -53,6 +54,11 @@ const RETRY_MS = 1000
  */
 const ZERO_WRITE_BYTES = 64 << 10
 
+/** Files grow without being zeroed only while the disk has this many segments of room to spare. */
+const AMPLE_SEGMENTS = 64
+/** How long a measurement of that room is used. */
+const AMPLE_CHECK_MS = 100
+
 /**
  * Prepares the next segment in the background.
  *
@@ -60,6 +66,9 @@ const ZERO_WRITE_BYTES = 64 << 10
  * commit waits for one chunk at most. If the log needs the file early, its syncs are merely slower.
  * Preparation waits for disk space and file descriptors. Other errors go to `onFailure`. Zeroing
  * lowers the cost of later syncs, because the file's size needs no journaling.
+ *
+ * A log that syncs rarely gains little from that, and would write each new block twice. So it zeroes
+ * only the start of a file, unless the disk is tight and the blocks are worth reserving.
  */
 export class SegmentPool {
   readonly #options: SegmentPoolOptions
@@ -67,6 +76,8 @@ export class SegmentPool {
   readonly #slots = new Set<number>()
   #preparation: (Preparation & { done: Promise<Segment | undefined> }) | undefined
   #closed = false
+  #isRoomAmple = false
+  #roomCheckedAtMs = Number.NEGATIVE_INFINITY
   #removals: Promise<void> = Promise.resolve()
   /** The size to which new segments are zeroed. It starts at `smallBytes`, and doubles. */
   targetBytes: number
@@ -84,6 +95,22 @@ export class SegmentPool {
     this.#grownBytes = Math.min(grownSegmentBytes, segmentBytes)
     this.smallBytes = Math.min(smallSegmentBytes, this.#grownBytes)
     this.targetBytes = this.smallBytes
+  }
+
+  /** True if batches extend a file up to `targetBytes`, so that only `smallBytes` are zeroed. */
+  get growsByWriting(): boolean {
+    const { syncsRarely, clock, disk, freeBytesMin, segmentBytes } = this.#options
+    if (!syncsRarely || this.targetBytes === this.smallBytes) return false
+    const nowMs = clock.now()
+    if (nowMs - this.#roomCheckedAtMs >= AMPLE_CHECK_MS) {
+      this.#roomCheckedAtMs = nowMs
+      this.#isRoomAmple = disk.freeBytesNow() >= freeBytesMin() + AMPLE_SEGMENTS * segmentBytes
+    }
+    return this.#isRoomAmple
+  }
+
+  get #zeroedBytes(): number {
+    return this.growsByWriting ? this.smallBytes : this.targetBytes
   }
 
   /** Doubles the size of new segments for as long as it stays within `bytes` and the limit. */
@@ -226,15 +253,15 @@ export class SegmentPool {
     const { zeroChunkBytes, freeBytesMin, disk, clock } = this.#options
     const zeros = Buffer.alloc(Math.min(zeroChunkBytes, ZERO_WRITE_BYTES))
     let at = from
-    while (at < this.targetBytes && !preparation.isUrgent && !this.#closed) {
-      this.unpreparedBytes = this.targetBytes - at
+    while (at < this.#zeroedBytes && !preparation.isUrgent && !this.#closed) {
+      this.unpreparedBytes = this.#zeroedBytes - at
       if ((await disk.freeBytes()) < freeBytesMin()) {
         // A smaller file will do. Without one, the log could not leave and free its current file.
         if (at >= this.smallBytes) break
         await this.#holdBack(preparation, RETRY_MS)
         continue
       }
-      const end = Math.min(at + zeroChunkBytes, this.targetBytes)
+      const end = Math.min(at + zeroChunkBytes, this.#zeroedBytes)
       let written = at
       try {
         while (written < end && !preparation.isUrgent) {

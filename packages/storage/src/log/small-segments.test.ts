@@ -1,5 +1,5 @@
 import { SeededRandom } from '@cordillera/base'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { MultiRaftLog } from './multi-raft-log.js'
 import { entry, type Fixture, openCopy, openFixture, readAll } from './testing/log-fixture.js'
 
@@ -206,4 +206,21 @@ it('closing after a long run frees the space that holds no records', async () =>
   await fixture.clock.run(fixture.log.close({ isTrimming: true }))
   expect(fixture.disk.usedBytes).toBeLessThan(SIZES.segmentBytes)
   expect((await readAll(await openCopy(fixture), 1)).at(-1)?.index).toBe(BUSY_WRITES)
+})
+
+it.each([
+  ['lets its files grow', 0, SMALL_BYTES],
+  ['zeroes its files on a tight disk', 2 ** 30 - 8 * SIZES.segmentBytes, SIZES.segmentBytes],
+])('a log that syncs rarely %s', async (_, freeBytesMin, zeroedBytes) => {
+  const { log, clock, disk } = await openFixture({ ...SIZES, syncsRarely: true, freeBytesMin: () => freeBytesMin })
+  vi.spyOn(disk, 'freeBytesNow').mockReturnValue(2 ** 30)
+  const group = log.createGroup(1)
+  for (let index = 1; index <= 200; index++) {
+    group.append([entry(index, 1, 4000)], undefined)
+    await clock.run(log.flushUnsynced())
+    await clock.drain(20)
+  }
+  expect(disk.usedBytes - log.stats.logBytes).toBe(zeroedBytes)
+  // Small files would have needed 50 segments.
+  expect((await clock.run(disk.list())).length).toBeLessThan(12)
 })

@@ -1,6 +1,5 @@
-import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { asBuffer, CordilleraError, type Key } from '@cordillera/base'
+import { asBuffer, CordilleraError, type Key, ScratchBuffer, writeU32 } from '@cordillera/base'
 
 /**
  * Every row of the engine ends with a CRC-32 of its key and value. LevelDB may return damaged rows
@@ -13,14 +12,14 @@ const CHECKSUM_BYTES = 4
 
 /** Appends checksums; the result is valid until the next call. */
 export class RowChecksumWriter {
-  #scratch = Buffer.allocUnsafeSlow(4096)
+  readonly #scratch = new ScratchBuffer()
 
   withChecksum(key: Key, value: Uint8Array): Uint8Array {
     const { length } = value
-    if (length + CHECKSUM_BYTES > this.#scratch.length) this.#scratch = Buffer.allocUnsafeSlow(2 * length + 64)
-    this.#scratch.set(value, 0)
-    this.#scratch.writeInt32LE(checksumOf(key, value) | 0, length)
-    return this.#scratch.subarray(0, length + CHECKSUM_BYTES)
+    const row = this.#scratch.take(length + CHECKSUM_BYTES)
+    row.set(value, 0)
+    writeU32(row, length, checksumOf(key, value) >>> 0)
+    return row
   }
 }
 

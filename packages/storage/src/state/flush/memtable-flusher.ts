@@ -1,4 +1,3 @@
-import { Buffer } from 'node:buffer'
 import {
   type BackgroundTimeBudget,
   type Clock,
@@ -7,6 +6,7 @@ import {
   type LogIndex,
   nextTurn,
   type ReplicaId,
+  ScratchBuffer,
   sleep,
   type Timer,
   type Version,
@@ -17,6 +17,7 @@ import {
   type SafePoint,
   STORED_VALUE_HEADER_BYTES_MAX,
   spanContains,
+  storedValueBytes,
   WHOLE_BATCH_LIMITS,
   writeStoredValue,
 } from '@cordillera/ranges'
@@ -97,8 +98,6 @@ interface PartBatch {
   /** Kept out of `batch` until the previous part is written, so the engine can reuse its memory. */
   readonly metadata: [key: Key, bytes: Uint8Array][]
   readonly slots: readonly SlotList[]
-  /** The hashes of the keys in `slots` that were put into `batch`, in the same order. */
-  readonly hashes: number[]
   /** Keys whose previous value is unreadable but may still be needed. */
   readonly lost: Superseded[]
   /** Keys whose previous value must still be fetched, because the engine is slow or `batch` full. */
@@ -329,7 +328,6 @@ export class MemtableFlusher implements FlushControl {
       records,
       metadata,
       slots,
-      hashes: [],
       lost: [],
       unread: { overwritten: [], deleted: [] },
       gap: NO_GAP,
@@ -394,7 +392,7 @@ export class MemtableFlusher implements FlushControl {
   async #putWrites(part: PartBatch, writes: VersionChainTable, safePoint: SafePoint): Promise<void> {
     const { clock, engine, memtables, expiries, background } = this.#deps
     const { batch } = part
-    let scratch = Buffer.allocUnsafeSlow(4096)
+    const scratch = new ScratchBuffer()
     let entries = 0
     let bytes = 0
     let bytesMin = 0
@@ -405,17 +403,16 @@ export class MemtableFlusher implements FlushControl {
       for (const slot of list) {
         const key = writes.keyOf(slot)
         const { version, value, expiresAt } = writes.writeOf(slot, key)
-        part.hashes.push(memtables.hashOf(key))
         const oldest = safePoint.at(key)
         if (version > oldest) bytes += this.#putHistory(part, writes, slot, key, oldest)
         if (value === undefined) {
           batch.delete(dataKey(key))
         } else {
-          const needed = STORED_VALUE_HEADER_BYTES_MAX + value.length
-          if (needed > scratch.length) scratch = Buffer.allocUnsafeSlow(needed * 2)
-          batch.put(dataKey(key), scratch.subarray(0, writeStoredValue(scratch, version, value, expiresAt)))
+          const stored = scratch.take(storedValueBytes(value, expiresAt))
+          writeStoredValue(stored, version, value, expiresAt)
+          batch.put(dataKey(key), stored)
           if (expiresAt !== undefined) expiries.put(batch, key, expiresAt)
-          bytes += needed
+          bytes += STORED_VALUE_HEADER_BYTES_MAX + value.length
         }
         bytes += ENTRY_OVERHEAD_BYTES + key.length
         if ((++entries < SLICE_ENTRIES && bytes < SLICE_BYTES) || bytes < bytesMin) continue
@@ -432,13 +429,12 @@ export class MemtableFlusher implements FlushControl {
   }
 
   /** Call after the part is written. Until the memtable is dropped, it hides the older rows. */
-  async #updatePointCache({ slots, hashes }: PartBatch, writes: VersionChainTable): Promise<void> {
+  async #updatePointCache({ slots }: PartBatch, writes: VersionChainTable): Promise<void> {
     const { memtables, points } = this.#deps
-    let row = 0
     let bytes = 0
     for (const list of slots) {
       for (const slot of list) {
-        const hash = hashes[row++]!
+        const hash = writes.hashOf(slot)
         if (!points.wantsFlushed(hash)) continue
         const key = writes.keyOf(slot)
         points.put(key, hash, valueOfWrite(writes.writeOf(slot, key)))

@@ -1,8 +1,8 @@
-import { assert, type Key, type RangeId, type Version } from '@cordillera/base'
+import { assert, type Key, type RangeId, seededHashOfKey, type Version } from '@cordillera/base'
 import { type Descriptor, type MvccWrite, type SafePoint, type Span, spansOverlap } from '@cordillera/ranges'
 import { SpanSizeSample } from '../span-size-sample.js'
 import { SortedRuns } from './sorted-runs.js'
-import { hashOf, NO_SLOT, type Slot, VersionChainTable } from './version-chain-table.js'
+import { NO_SLOT, type Slot, VersionChainTable } from './version-chain-table.js'
 
 /** Estimated memory per write, in addition to key and value. */
 export const ENTRY_OVERHEAD_BYTES = 96
@@ -81,7 +81,7 @@ export class Memtable {
     this.#distinctBytes += bytes - overwrittenBytes
   }
 
-  /** The key's newest write at or below `at`. `hash` comes from {@link hashOf}. */
+  /** The key's newest write at or below `at`. `hash` comes from {@link seededHashOfKey}. */
   find(key: Key, hash: number, at: Version = Number.POSITIVE_INFINITY): MvccWrite | undefined {
     let slot = this.writes.find(key, hash)
     while (slot !== NO_SLOT && this.writes.versionOf(slot) > at) slot = this.writes.olderOf(slot)
@@ -148,7 +148,7 @@ let hashes = new Int32Array(1024)
 
 function hashesOf(writes: readonly MvccWrite[], seed: number): Int32Array {
   if (writes.length > hashes.length) hashes = new Int32Array(2 * writes.length)
-  for (let i = 0; i < writes.length; i++) hashes[i] = hashOf(writes[i]!.key, seed)
+  for (let i = 0; i < writes.length; i++) hashes[i] = seededHashOfKey(writes[i]!.key, seed)
   return hashes
 }
 

@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
-import type { Key } from '@cordillera/base'
+import { type Key, seededHashOfKey } from '@cordillera/base'
 import { MvccWrite } from '@cordillera/ranges'
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { hashOf, NO_SLOT, type Slot, VersionChainTable } from './version-chain-table.js'
+import { NO_SLOT, type Slot, VersionChainTable } from './version-chain-table.js'
 
 /** `forget` drops a key's older versions. */
 type Step = readonly [how: 'supersede' | 'replace' | 'forget', key: number, value: Value]
@@ -99,7 +99,7 @@ describe('VersionChainTable', () => {
     const steps = fc.array(step, { maxLength: 200, size: 'max' })
     await fc.assert(
       fc.property(steps, steps, fc.boolean(), (first, second, areAllAlike) => {
-        const twins = new TableAndModel((key) => (areAllAlike ? 1 : hashOf(key, SEED)))
+        const twins = new TableAndModel((key) => (areAllAlike ? 1 : seededHashOfKey(key, SEED)))
         for (const each of first) twins.take(each)
         twins.check()
         twins.clear()
@@ -110,13 +110,13 @@ describe('VersionChainTable', () => {
     )
   })
 
-  it('separates keys that collide under another seed', () => {
+  it.each([0, 24])('separates keys that collide under another seed, with %i more bytes', (padding) => {
     const byHash = new Map<number, Key>()
     const pairs: [Key, Key][] = []
     for (let i = 1; i < 1 << 18; i++) {
       const words = [Math.imul(i, 0x9e3779b1), Math.imul(i, 0x85ebca6b) ^ (i << 7)]
-      const key = Buffer.from(new Int32Array(words).buffer).toString('latin1')
-      const hash = hashOf(key, 0)
+      const key = Buffer.from(new Int32Array(words).buffer).toString('latin1') + 'x'.repeat(padding)
+      const hash = seededHashOfKey(key, 0)
       const other = byHash.get(hash)
       if (other !== undefined) pairs.push([key, other])
       byHash.set(hash, key)
@@ -124,13 +124,15 @@ describe('VersionChainTable', () => {
     expect(pairs.length).toBeGreaterThan(0)
     for (const [one, other] of pairs) {
       const seeds = Array.from({ length: 1_000 }, (_, i) => Math.imul(i + 1, 0x9e3779b1))
-      expect(seeds.filter((seed) => hashOf(one, seed) === hashOf(other, seed)).length).toBeLessThanOrEqual(1)
+      expect(
+        seeds.filter((seed) => seededHashOfKey(one, seed) === seededHashOfKey(other, seed)).length,
+      ).toBeLessThanOrEqual(1)
     }
   })
 
   it('releases the buffers of overwritten values', () => {
     const table = new VersionChainTable()
-    const hash = hashOf('a', SEED)
+    const hash = seededHashOfKey('a', SEED)
     const valueAt = (i: number): Buffer => Buffer.alloc(10_000, `${i}`)
     const slot = table.add('a', hash, MvccWrite.of('a', 1, valueAt(1)))
     for (let version = 2; version <= 100; version++) table.replace(slot, MvccWrite.of('a', version, valueAt(version)))
@@ -141,19 +143,20 @@ describe('VersionChainTable', () => {
     const table = new VersionChainTable()
     const keyAt = (i: number): Key => `key ${i}`.padEnd(60, '.')
     const value = Buffer.from('value')
-    for (let i = 0; i < 20_000; i++) table.add(keyAt(i), hashOf(keyAt(i), SEED), MvccWrite.of(keyAt(i), i + 1, value))
+    for (let i = 0; i < 20_000; i++)
+      table.add(keyAt(i), seededHashOfKey(keyAt(i), SEED), MvccWrite.of(keyAt(i), i + 1, value))
     expect(table.keyCount).toBe(20_000)
     for (let i = 0; i < 20_000; i++) {
       const key = keyAt(i)
-      const slot = table.find(key, hashOf(key, SEED))
+      const slot = table.find(key, seededHashOfKey(key, SEED))
       expect([table.keyOf(slot), table.versionOf(slot)]).toEqual([key, i + 1])
     }
-    expect(table.find('key', hashOf('key', SEED))).toBe(NO_SLOT)
+    expect(table.find('key', seededHashOfKey('key', SEED))).toBe(NO_SLOT)
   })
 
   it('reuses slots when a key is overwritten repeatedly', () => {
     const table = new VersionChainTable()
-    const slot = table.add('a', hashOf('a', SEED), MvccWrite.of('a', 1, Buffer.from('0')))
+    const slot = table.add('a', seededHashOfKey('a', SEED), MvccWrite.of('a', 1, Buffer.from('0')))
     for (let version = 2; version < 5_000; version++) {
       if (version % 10 === 0) table.dropOlder(slot)
       table.supersede(slot, MvccWrite.of('a', version, Buffer.from(`${version}`)))

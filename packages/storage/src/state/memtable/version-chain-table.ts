@@ -1,11 +1,11 @@
 import { Buffer } from 'node:buffer'
-import { type Key, Slab, type Version } from '@cordillera/base'
+import { copyKey, type Key, keyAt, Slab, type Version } from '@cordillera/base'
 import { ExpiringWrite, MvccWrite } from '@cordillera/ranges'
 
 /**
  * A write's offset in the table, in 8-byte units. A key's newest write always keeps its slot.
- * Layout: `f64 version, i32 source, i32 start, i32 end, i32 older, i32 keyLength`, 4 bytes of
- * padding, and the key (newest writes only).
+ * Layout: `f64 version, i32 source, i32 start, i32 end, i32 older, i32 keyLength, i32 hash`, and
+ * the key. Only newest writes have a hash and a key.
  */
 export type Slot = number
 
@@ -19,6 +19,7 @@ const END = 4
 const OLDER = 5
 /** {@link NOT_NEWEST} for older writes. */
 const KEY_LENGTH = 6
+const HASH = 7
 const HEADER_UNITS = 4
 const NOT_NEWEST = -1
 
@@ -28,17 +29,6 @@ const NOT_NEWEST = -1
 const KEYS_MIN = 1024
 /** Room for that many keys of up to 32 bytes. */
 const UNITS_MIN = 8 * KEYS_MIN
-
-/** Not cryptographic, but keys crafted to collide under one seed do not collide under others. */
-export function hashOf(key: Key, seed: number): number {
-  let hash = seed
-  for (let i = 0; i < key.length; i++) {
-    hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
-    hash ^= hash >>> 15
-  }
-  hash = Math.imul(hash, 0x2c1b3c6d)
-  return hash ^ (hash >>> 13)
-}
 
 /**
  * A hash table from keys to version chains. It lives in typed arrays, so that the garbage collector
@@ -119,9 +109,8 @@ export class VersionChainTable {
     if (4 * this.#keyCount >= this.#buckets.length) this.#growBuckets()
     const { length } = key
     const slot = this.#take(HEADER_UNITS + Math.ceil(length / UNIT_BYTES))
-    const start = (slot + HEADER_UNITS) * UNIT_BYTES
-    const bytes = this.#bytes
-    for (let i = 0; i < length; i++) bytes[start + i] = key.charCodeAt(i)
+    copyKey(key, this.#bytes, (slot + HEADER_UNITS) * UNIT_BYTES)
+    this.#fields[2 * slot + HASH] = hash
     this.#fields[2 * slot + KEY_LENGTH] = length
     this.#fields[2 * slot + OLDER] = NO_SLOT
     this.#put(slot, write)
@@ -185,9 +174,14 @@ export class VersionChainTable {
   }
 
   /** Valid only for a key's newest write. */
+  hashOf(slot: Slot): number {
+    return this.#fields[2 * slot + HASH]!
+  }
+
+  /** Valid only for a key's newest write. */
   keyOf(slot: Slot): Key {
     const start = (slot + HEADER_UNITS) * UNIT_BYTES
-    return this.#bytes.toString('latin1', start, start + this.#fields[2 * slot + KEY_LENGTH]!)
+    return keyAt(this.#bytes, start, start + this.#fields[2 * slot + KEY_LENGTH]!)
   }
 
   writeOf(slot: Slot, key: Key): MvccWrite {
