@@ -22,3 +22,17 @@ test.each(['iterator', 'keys', 'values', 'entries'] as const)(
     expect([await requestsOf(db), await requestsOf(db, '1100'), await db.transaction(requestsOf)]).toEqual([1, 1, 1])
   },
 )
+
+test.each([
+  [1_000, 1 << 20],
+  [128 << 10, 2 << 20],
+  [1 << 20, 4 << 20],
+])('after values of %i bytes, an iterator asks for a page of %i bytes', async (valueBytes, pageBytes) => {
+  const { db, store } = fakeDatabase()
+  for (const key of KEYS.slice(0, 17)) await db.put(key, 'x'.repeat(valueBytes))
+  const scan = vi.spyOn(store, 'scan')
+  let count = 0
+  for await (const _ of db.values()) count++
+  expect(count).toBe(17)
+  expect(scan.mock.calls.slice(0, 2).map(([{ bytesMax }]) => bytesMax)).toEqual([1 << 20, pageBytes])
+})

@@ -6,7 +6,7 @@ import type { Call, DatabaseStore } from '../store/database-store.js'
 import { isTraced } from '../tracing.js'
 import { abort, onAbort } from '../waiting.js'
 import { borrowSnapshot, type IteratorSnapshot, NO_SNAPSHOT, type SnapshotOption } from './database-snapshot.js'
-import { PAGE_BYTES_MAX, type PageSource } from './scan-page-reader.js'
+import type { PageSource } from './scan-page-reader.js'
 
 /** The parts of a database that its iterators use. */
 export interface ScanHost {
@@ -66,9 +66,11 @@ export class SnapshotScanner implements PageSource {
     if (signal !== undefined) this.#listenTo(signal)
   }
 
-  read(start: Key, end: Key, limit: number): ScanPage | Promise<ScanPage> {
+  read(start: Key, end: Key, limit: number, bytesMax: number): ScanPage | Promise<ScanPage> {
     const at = this.#snapshot.openVersion
-    return at === 0 ? this.#readOnceOpen(start, end, limit) : this.#readAt(at, start, end, limit, undefined)
+    return at === 0
+      ? this.#readOnceOpen(start, end, limit, bytesMax)
+      : this.#readAt(at, start, end, limit, bytesMax, undefined)
   }
 
   /** See `DirectReads.pause`. */
@@ -98,14 +100,21 @@ export class SnapshotScanner implements PageSource {
   }
 
   /** The wait for the snapshot counts against the deadline of the page. */
-  async #readOnceOpen(start: Key, end: Key, limit: number): Promise<ScanPage> {
+  async #readOnceOpen(start: Key, end: Key, limit: number, bytesMax: number): Promise<ScanPage> {
     const sinceMs = this.#store!.clock.now()
-    return this.#readAt(await this.#snapshot.version(this.#cancellation), start, end, limit, sinceMs)
+    return this.#readAt(await this.#snapshot.version(this.#cancellation), start, end, limit, bytesMax, sinceMs)
   }
 
-  #readAt(at: Version, start: Key, end: Key, limit: number, sinceMs: number | undefined): ScanPage | Promise<ScanPage> {
+  #readAt(
+    at: Version,
+    start: Key,
+    end: Key,
+    limit: number,
+    bytesMax: number,
+    sinceMs: number | undefined,
+  ): ScanPage | Promise<ScanPage> {
     const { reverse, values } = this.#options
-    const plan: ScanPlan = { start, end, reverse, values, limit, bytesMax: PAGE_BYTES_MAX, at }
+    const plan: ScanPlan = { start, end, reverse, values, limit, bytesMax, at }
     const call = { sinceMs, cancellation: this.#cancellation }
     return isTraced() ? this.#scanTraced(plan, call) : this.#scan(plan, call)
   }

@@ -1,6 +1,6 @@
 import { ignoreCoded, mapLimited, type Version } from '@cordillera/base'
 import { type KeySpan, occupiedParts, type ScanBounds } from '@cordillera/ranges'
-import { PAGE_BYTES_MAX, type PageSource, ScanPageReader } from '../iterators/scan-page-reader.js'
+import { type PageSource, ScanPageReader } from '../iterators/scan-page-reader.js'
 import type { DatabaseStore } from './database-store.js'
 
 export type ClearedStore = Pick<DatabaseStore, 'checkWritable' | 'splitByRange' | 'scan' | 'write'>
@@ -34,8 +34,8 @@ export async function clearSpan(store: ClearedStore, plan: ClearPlan): Promise<v
   let unstarted = span
   const readers = new Set<ScanPageReader>()
   const keys: PageSource = {
-    read: async (start, end, limit) =>
-      store.scan({ start, end, reverse, values: false, limit, bytesMax: PAGE_BYTES_MAX, at: await version() }),
+    read: async (start, end, limit, bytesMax) =>
+      store.scan({ start, end, reverse, values: false, limit, bytesMax, at: await version() }),
   }
   const clearPart = async (part: KeySpan): Promise<void> => {
     unstarted = reverse ? { start: span.start, end: part.start } : { start: part.end, end: span.end }

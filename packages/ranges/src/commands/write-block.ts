@@ -1,4 +1,4 @@
-import type { Buffer } from 'node:buffer'
+import { Buffer } from 'node:buffer'
 import {
   ByteReader,
   ByteWriter,
@@ -98,6 +98,13 @@ const NO_STEP = -1
 /** The distance between any two sequence numbers has an encoding, so a leader can drop commands. */
 const SEQUENCE_MAX = 2 ** 52 - 1
 
+/** A block of this size has free bytes in front, so that it can become an entry without a copy. */
+const LARGE_BLOCK_BYTES = 16 << 10
+/** Fits the header of an entry, its two timestamps and the length of its block. */
+const HEADROOM_BYTES = 64
+/** The blocks whose headroom is still free. */
+const blocksWithHeadroom = new WeakSet<Uint8Array>()
+
 /** Builds a block. Keys and values are copied when they are added. */
 export class WriteBlockBuilder {
   #epochVersion: number
@@ -161,7 +168,7 @@ export class WriteBlockBuilder {
     if (this.protocol === PROTOCOL_REHEARSAL) header.unshift(0)
     let length = 1 + this.#commands.length
     for (const field of header) length += varintBytes(field)
-    const block = requestSlab.allocate(length)
+    const block = allocateBlock(length)
     block[0] = this.protocol
     let at = 1
     for (const field of header) at = writeVarint(block, at, field)
@@ -184,6 +191,19 @@ export class WriteBlockBuilder {
     if (isConditional(guard) || guard.idempotency !== undefined) this.#needsState = true
     writeGuardFields(this.#commands, guard)
   }
+}
+
+function allocateBlock(bytes: number): Buffer {
+  if (bytes < LARGE_BLOCK_BYTES) return requestSlab.allocate(bytes)
+  const block = Buffer.allocUnsafeSlow(HEADROOM_BYTES + bytes).subarray(HEADROOM_BYTES)
+  blocksWithHeadroom.add(block)
+  return block
+}
+
+/** Returns the block with `bytes` of its headroom in front, at most once. */
+function tryClaimHeadroom(block: Uint8Array, bytes: number): Buffer | undefined {
+  if (block.length < LARGE_BLOCK_BYTES || bytes > HEADROOM_BYTES || !blocksWithHeadroom.delete(block)) return undefined
+  return Buffer.from(block.buffer, block.byteOffset - bytes, bytes + block.length)
 }
 
 /** Returns 0 for an empty block. The number is not checked. */
@@ -499,7 +519,10 @@ function storesValue({ kind }: Mutation): boolean {
   return kind === 'put' || kind === 'add'
 }
 
-/** Copies blocks into a new entry. Leaves `headerBytes` free at the front, for its header. */
+/**
+ * Makes an entry of the blocks. Leaves `headerBytes` free at the front, for its header. A single
+ * large block shares its memory with the entry, so it must not change afterwards.
+ */
 export function joinBlocks(
   headerBytes: number,
   timestamp: Version,
@@ -508,12 +531,13 @@ export function joinBlocks(
 ): Uint8Array {
   let length = headerBytes + varintBytes(timestamp) + varintBytes(tenMinutesAgo)
   for (const block of blocks) length += BLOCK_LENGTH_BYTES + block.length
-  const entry = entrySlab.allocate(length)
+  const inPlace = blocks.length === 1 ? tryClaimHeadroom(blocks[0]!, length - blocks[0]!.length) : undefined
+  const entry = inPlace ?? entrySlab.allocate(length)
   entry.fill(0, 0, headerBytes)
   let at = writeVarint(entry, writeVarint(entry, headerBytes, timestamp), tenMinutesAgo)
   for (const block of blocks) {
     writeU32(entry, at, block.length)
-    entry.set(block, at + BLOCK_LENGTH_BYTES)
+    if (inPlace === undefined) entry.set(block, at + BLOCK_LENGTH_BYTES)
     at += BLOCK_LENGTH_BYTES + block.length
   }
   return entry

@@ -3,7 +3,7 @@ import { type DedupSessionId, WriteBlockBuilder } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { OutstandingSequences } from './outstanding-sequences.js'
 
-/** Larger blocks get a builder of their own, so that the kept one stays small. */
+/** Larger blocks use another builder, so that the kept one stays small. */
 const KEPT_BUILDER_BYTES_MAX = 64 * 1024
 
 /**
@@ -19,6 +19,8 @@ export class DedupSession {
   /** The newest timestamp known to have been issued. It never falls. */
   latestSeen: Version
   #builder: WriteBlockBuilder | undefined
+  /** Lives until a full garbage collection, which a new buffer for each block would only hasten. */
+  #largeBuilder: WeakRef<WriteBlockBuilder> | undefined
 
   constructor(session: DedupSessionId, latestSeen: Version = 0, protocol = FIRST_PROTOCOL) {
     this.protocol = protocol
@@ -34,7 +36,14 @@ export class DedupSession {
   /** Returns an empty builder for a block of about `bytes`. It is valid until the next call. */
   builder(epochVersion: number, bytes: number): WriteBlockBuilder {
     const protocol = this.protocol.current
-    if (bytes > KEPT_BUILDER_BYTES_MAX) return new WriteBlockBuilder(epochVersion, this.session, bytes, protocol)
+    if (bytes > KEPT_BUILDER_BYTES_MAX) {
+      let large = this.#largeBuilder?.deref()
+      if (large?.protocol !== protocol) {
+        large = new WriteBlockBuilder(epochVersion, this.session, bytes, protocol)
+        this.#largeBuilder = new WeakRef(large)
+      }
+      return large.reset(epochVersion)
+    }
     if (this.#builder?.protocol !== protocol) {
       this.#builder = new WriteBlockBuilder(epochVersion, this.session, undefined, protocol)
     }

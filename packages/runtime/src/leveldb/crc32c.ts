@@ -1,11 +1,16 @@
-/** CRC-32C, the checksum of LevelDB's files. Slicing by 8 reaches 1.3 GB/s. */
+import zlib from 'node:zlib'
+
 const POLYNOMIAL = 0x82f63b78
 
 /** Table `n` has the checksums of a byte followed by `n` zeros. */
 const [T0, T1, T2, T3, T4, T5, T6, T7] = makeTables() as [Table, Table, Table, Table, Table, Table, Table, Table]
 type Table = Uint32Array
 
-export function crc32c(bytes: Uint8Array): number {
+/** CRC-32C, the checksum of LevelDB's files. Node.js has it since 26.14. */
+export const crc32c = (zlib as { crc32c?: typeof crc32cInJavaScript }).crc32c ?? crc32cInJavaScript
+
+/** Slicing by 8 reaches 1.3 GB/s. */
+export function crc32cInJavaScript(bytes: Uint8Array): number {
   let crc = -1
   let i = 0
   for (const end = bytes.length - 7; i < end; i += 8) {

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { constants } from 'node:fs'
 import { copyFile, open, readFile, writeFile } from 'node:fs/promises'
+import type { SpareBuffers } from '@cordillera/base'
 import { readAroundBadSectors } from '@cordillera/storage'
 import { DescriptorHandle } from '../platform/descriptor-handle.js'
 import { FileSystemDiskFile } from '../platform/file-system-disk.js'
@@ -11,10 +12,14 @@ export interface SalvagedFile {
   readonly hasBadSector: boolean
 }
 
-/** Reads all that the disk can still read of a file. Throws every error but the EIO of a read. */
-export async function salvageFile(path: string): Promise<SalvagedFile> {
+/**
+ * Reads all that the disk can still read of a file. Throws every error but the EIO of a read. The
+ * bytes may come from `spares`, if Node.js lets `readFile` take a buffer.
+ */
+export async function salvageFile(path: string, spares?: SpareBuffers): Promise<SalvagedFile> {
   try {
-    return { bytes: await readFile(path), hasBadSector: false }
+    const reading = spares ? readFile(path, { buffer: (size) => spares.allocate(size) }) : readFile(path)
+    return { bytes: await reading, hasBadSector: false }
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EIO') throw error
   }

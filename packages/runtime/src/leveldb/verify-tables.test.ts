@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { ClassicLevelEngine } from './classic-level-engine.js'
-import { crc32c } from './crc32c.js'
+import { crc32c, crc32cInJavaScript } from './crc32c.js'
 import { findDamagedBlocks, repairTable } from './leveldb-files.js'
 
 let root: string
@@ -35,9 +35,9 @@ async function writeTable(): Promise<string> {
   return join(directory, name!)
 }
 
-it('computes the CRC-32C test vectors', () => {
-  expect(crc32c(Buffer.from('123456789'))).toBe(0xe3069283)
-  expect(crc32c(Buffer.alloc(32))).toBe(0x8a9136aa)
+it.each([crc32c, crc32cInJavaScript])('computes the CRC-32C test vectors (%#)', (checksum) => {
+  expect(checksum(Buffer.from('123456789'))).toBe(0xe3069283)
+  expect(checksum(Buffer.alloc(32))).toBe(0x8a9136aa)
 })
 
 it('finds a flipped bit anywhere in a table, and names the affected keys', async () => {

@@ -39,6 +39,22 @@ it.each([4_000, 30_000, 1 << 24])('agrees with a plain map within %i bytes, alth
   expect(budget.bytes).toBe(0)
 })
 
+it('keeps a large value without a copy, unless that would hold much other memory', () => {
+  const budget = new RowCacheBudget(1 << 24)
+  const cache = new PointCache(budget, 0, Number)
+  const source = Buffer.alloc(100_000, 'abc')
+  const values = [source.subarray(9), source.subarray(50_000)]
+  const found = values.map((value, hash) => {
+    cache.put(`${hash}`, hash, { version: 1, value })
+    return (cache.find(`${hash}`, hash) as { value: Buffer }).value
+  })
+  expect(found.map((value, i) => value.equals(values[i]!))).toEqual([true, true])
+  expect(found.map(({ buffer }) => buffer === source.buffer)).toEqual([true, false])
+  expect(budget.bytes).toBeGreaterThan(150_000)
+  cache.onWritten([0, 1])
+  expect([cache.find('0', 0), budget.bytes]).toEqual(['uncached', 0])
+})
+
 describe('a get', () => {
   it.each([keyOf(3), 'absent'])('of %j reads the engine once, also for a snapshot and its commit', async (key) => {
     const model = await withRows(10, onlyReadRows())
