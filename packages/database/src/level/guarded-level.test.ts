@@ -20,6 +20,17 @@ it('prefix narrows iterators and clear, also in nested sublevels and transaction
   expect(await db.values().all()).toEqual(['fe', 'a', 'c'])
 })
 
+it('get and has take the encodings of the call, also in a nested sublevel', async () => {
+  const nested = db.sublevel('a').sublevel('b')
+  await nested.put('k', '[1]')
+  const options = { keyEncoding: 'hex', valueEncoding: 'json' }
+  expect([await nested.get('6b', options), await nested.has('6b', options)]).toEqual([[1], true])
+  expect([await nested.get('k', {}), await nested.has('6b', {})]).toEqual(['[1]', false])
+  await expect(nested.get('k', { valueEncoding: 'none' })).rejects.toEqual(coded('LEVEL_ENCODING_NOT_FOUND'))
+  const inherited = Object.create({ signal: AbortSignal.abort() })
+  await expect(nested.get('k', inherited)).rejects.toEqual(coded('LEVEL_ABORTED'))
+})
+
 it('an abort is an unknown outcome only once a write has begun', async () => {
   await expect(db.put('a', '1', { signal: AbortSignal.abort() })).rejects.toEqual(coded('LEVEL_ABORTED'))
   const [write, transaction] = [new AbortController(), new AbortController()]

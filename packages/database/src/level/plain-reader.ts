@@ -12,43 +12,65 @@ export interface PlainReads {
   [READ_PLAIN](key: Formatted, within: Key): Found | Promise<Found>
 }
 
+interface EncodingOptions {
+  readonly keyEncoding?: unknown
+  readonly valueEncoding?: unknown
+}
+
+/** True if {@link PlainReader} can honour these options, which need no other check. */
+export function hasOnlyEncodings(options: unknown): boolean {
+  if (options === undefined) return true
+  if (options === null || Object.getPrototypeOf(options) !== Object.prototype) return false
+  for (const name in options) if (name !== 'keyEncoding' && name !== 'valueEncoding') return false
+  return true
+}
+
 /**
- * Serves `get` and `has` without options, on a database or sublevel that is open. It makes one
- * promise, where `abstract-level` makes several for the database and for each sublevel on the way.
+ * Serves `get` and `has` with no options but encodings, on a database or sublevel that is open. It
+ * makes one promise, where `abstract-level` makes several for the database and for each sublevel.
  */
 export class PlainReader {
+  readonly #level: Encodings
   readonly #root: PlainReads
   readonly #prefix: Key
   readonly #keyEncoding: Encoding
   readonly #valueEncoding: Encoding
 
   constructor(level: Encodings, root: PlainReads) {
+    this.#level = level
     this.#root = root
     this.#prefix = keyFromText(level.prefix ?? '')
     this.#keyEncoding = level.keyEncoding()
     this.#valueEncoding = level.valueEncoding()
   }
 
-  read(key: unknown, wants: 'value' | 'presence'): Promise<unknown> {
+  read(key: unknown, wants: 'value' | 'presence', options: EncodingOptions | undefined): Promise<unknown> {
     try {
       requireKey(key)
-      const found = this.#root[READ_PLAIN](this.#keyEncoding.encode(key), this.#prefix)
-      return isPromise(found) ? this.#await(key, found, wants) : Promise.resolve(this.#resultOf(key, found, wants))
+      const keyEncoding = options === undefined ? this.#keyEncoding : this.#level.keyEncoding(options.keyEncoding)
+      const encoding = wants === 'value' ? this.#valueEncodingIn(options) : undefined
+      const found = this.#root[READ_PLAIN](keyEncoding.encode(key), this.#prefix)
+      return isPromise(found) ? laterResultOf(key, found, encoding) : Promise.resolve(resultOf(key, found, encoding))
     } catch (error) {
       return Promise.reject(error)
     }
   }
 
-  async #await(key: unknown, reading: Promise<Found>, wants: 'value' | 'presence'): Promise<unknown> {
-    return this.#resultOf(key, await reading, wants)
+  #valueEncodingIn(options: EncodingOptions | undefined): Encoding {
+    return options === undefined ? this.#valueEncoding : this.#level.valueEncoding(options.valueEncoding)
   }
+}
 
-  #resultOf(key: unknown, found: Found, wants: 'value' | 'presence'): unknown {
-    if (wants === 'presence') return found !== undefined
-    try {
-      return found && decodeValue(found.value, this.#valueEncoding)
-    } catch (cause) {
-      throw decodeError(key, cause)
-    }
+async function laterResultOf(key: unknown, reading: Promise<Found>, encoding: Encoding | undefined): Promise<unknown> {
+  return resultOf(key, await reading, encoding)
+}
+
+/** Without an encoding, the result is whether the key has a value. */
+function resultOf(key: unknown, found: Found, encoding: Encoding | undefined): unknown {
+  if (encoding === undefined) return found !== undefined
+  try {
+    return found && decodeValue(found.value, encoding)
+  } catch (cause) {
+    throw decodeError(key, cause)
   }
 }
