@@ -25,6 +25,16 @@ it.each([false, true])('caches the rest of the span of a scan, and no more (reve
   for (const n of [99, 800]) expect(await model.read({ start: keyOf(n), end: keyOf(n + 1) })).toBe(false)
 })
 
+it.each([false, true])('reads a little past the end of a finished scan (reverse: %s)', async (reverse) => {
+  const model = await afterMisses()
+  const spanAt = (step: number) => {
+    const n = 450 + (reverse ? -step : step)
+    return { start: keyOf(n), end: keyOf(n + 6), reverse }
+  }
+  await scan(model, spanAt(0))
+  expect([await model.read(spanAt(100)), await model.read(spanAt(350))]).toEqual([true, false])
+})
+
 it.each([false, true])('reads only a part of a large gap (reverse: %s)', async (reverse) => {
   const model = await afterMisses(300_000)
   const span = { start: keyOf(100), reverse }
