@@ -73,6 +73,6 @@ export const spanHoldMutants: readonly Mutant[] = [
     put: 'plan.held.length, ',
     test: 'packages/database/src/store/clear-span.test',
   },
-  { name: 'merged-holds-take-the-higher', ...steps, find: 'exact.lowestIn(step)', put: 'exact.highestIn(step)' },
+  { name: 'merged-holds-take-the-higher', ...steps, find: 'this.lowestIn(step)', put: 'this.highestIn(step)' },
   { name: 'crowded-safe-point-passes-a-hold', ...steps, find: 'other.lowestIn(step)', put: 'other.highestIn(step)' },
 ]

@@ -71,6 +71,6 @@ export class LastingHolds {
 }
 
 function heldBy(group: Group): SafePoint {
-  group.held ??= group.holds.values().reduce((held, { at, spans }) => held.holding(at, spans), SafePoint.UNHELD)
+  group.held ??= SafePoint.heldBy([...group.holds])
   return group.held
 }

@@ -48,6 +48,27 @@ it('covers every hold with a bounded number of steps, and survives encoding', as
   await fc.assert(property)
 })
 
+it('takes many holds at once, and is exact for a few', async () => {
+  const property = fc.property(fc.oneof(holdsOn(SHORT_KEYS, 8), holdsOn(KEYS, 30), narrowHolds), (holds) => {
+    const held = SafePoint.heldBy(holds.map((one) => ({ at: one.at, spans: [one] }))).min(SafePoint.of(BASE))
+    expect(KEYS.filter((key) => held.at(key) > naive(holds, key))).toEqual([])
+    expect(SafePoint.read(new ByteReader(held.write(new ByteWriter()).take()), HELD_BOUNDS_MAX)).toEqual(held)
+    if (holds.length <= 8 && holds.every(({ start, end }) => start.length < 4 && (end ?? '').length < 4))
+      expect(KEYS.map((key) => held.at(key))).toEqual(KEYS.map((key) => naive(holds, key)))
+  })
+  await fc.assert(property)
+})
+
+it('keeps hundreds of holds out of the keyspace between theirs', () => {
+  const holds = ['carts', 'users'].flatMap((name) =>
+    Array.from({ length: 300 }, (_, i) => {
+      const start = `${keyspaceSpan(name).start}${(i * 7_919) % 1_000}:`
+      return { at: 1 + i, spans: [{ start, end: `${start}~` }] }
+    }),
+  )
+  expect(SafePoint.heldBy(holds).lowestIn(keyspaceSpan('logs'))).toBe(SafePoint.UNHELD.lowest)
+})
+
 it('never goes back, never passes a hold, and keeps a bounded number of steps', async () => {
   const property = fc.property(fc.array(narrowHolds, { maxLength: 8 }), (rounds) => {
     let current = SafePoint.ZERO

@@ -33,6 +33,24 @@ export class SafePoint {
     return new SafePoint([], [version])
   }
 
+  /** The highest safe point that these snapshots allow, within the limits of {@link min}. */
+  static heldBy(snapshots: readonly { readonly at: Version; readonly spans: readonly Span[] }[]): SafePoint {
+    const holds = snapshots.flatMap(({ at, spans }) => spans.map((span) => ({ at, span: shortened(span) })))
+    const starts = [...new Set(['', ...holds.flatMap(({ span }) => [span.start, span.end ?? ''])])].sort()
+    const stepAt = new Map(starts.map((start, i) => [start, i]))
+    const versions = starts.map(() => Number.MAX_SAFE_INTEGER)
+    // The oldest hold comes last, and overwrites the others.
+    for (const { at, span } of holds.sort((a, b) => b.at - a.at))
+      versions.fill(at, stepAt.get(span.start), span.end === null ? starts.length : stepAt.get(span.end))
+    return SafePoint.ofSteps(starts, versions).coarsened()
+  }
+
+  /** Joins equal steps. `starts` is sorted, and begins with the empty key. */
+  private static ofSteps(starts: readonly Key[], versions: readonly Version[]): SafePoint {
+    const isStep = (_: unknown, i: number): boolean => versions[i] !== versions[i - 1]
+    return new SafePoint(starts.filter(isStep).slice(1), versions.filter(isStep))
+  }
+
   /** Throws `CORRUPT`. */
   static read(reader: ByteReader, boundsMax = 1_024): SafePoint {
     const count = reader.varint()
@@ -96,28 +114,28 @@ export class SafePoint {
   min(other: SafePoint): SafePoint {
     if (other.lowest >= this.highest) return this
     const both = [...this.bounds, ...other.bounds]
-    const exact = this.rebuilt(both, ({ start }) => Math.min(this.at(start), other.at(start)))
-    const { bounds } = exact
-    if (bounds.length <= HELD_BOUNDS_MAX) return exact
-    // Drop bounds with close neighbours first, so that a hold rarely spreads to another keyspace.
-    const ranked = bounds.map((bound, i) => ({ bound, nearness: commonBytes(bounds[i - 1], bounds[i + 1]) }))
-    const kept = ranked.sort((a, b) => a.nearness - b.nearness).slice(0, HELD_BOUNDS_MAX)
-    return exact.rebuilt(
-      kept.map(({ bound }) => bound),
-      (step) => exact.lowestIn(step),
-    )
+    return this.rebuilt(both, ({ start }) => Math.min(this.at(start), other.at(start))).coarsened()
   }
 
   /** Lowers the spans to `version`, within the limits of {@link min}. */
   holding(version: Version, spans: readonly Span[]): SafePoint {
     return spans.reduce<SafePoint>((held, span) => {
       if (held.highestIn(span) <= version) return held
-      const start = span.start.slice(0, BOUND_BYTES_MAX)
-      const isLong = span.end !== null && span.end.length > BOUND_BYTES_MAX
-      const end = (isLong ? prefixEnd(span.end.slice(0, BOUND_BYTES_MAX)) : span.end) ?? ''
-      const versionOf = (step: Span) => (step.start === start ? version : Number.MAX_SAFE_INTEGER)
-      return held.min(SafePoint.UNHELD.rebuilt([start, end], versionOf))
+      return held.min(SafePoint.heldBy([{ at: version, spans: [span] }]))
     }, this)
+  }
+
+  /** Drops the bounds beyond the limit, and gives each joined step its lowest version. */
+  private coarsened(): SafePoint {
+    const { bounds } = this
+    if (bounds.length <= HELD_BOUNDS_MAX) return this
+    // Drop bounds with close neighbours first, so that a hold rarely spreads to another keyspace.
+    const ranked = bounds.map((bound, i) => ({ bound, nearness: commonBytes(bounds[i - 1], bounds[i + 1]) }))
+    const kept = ranked.sort((a, b) => a.nearness - b.nearness).slice(0, HELD_BOUNDS_MAX)
+    return this.rebuilt(
+      kept.map(({ bound }) => bound),
+      (step) => this.lowestIn(step),
+    )
   }
 
   #stepOf(key: Key): number {
@@ -136,9 +154,17 @@ export class SafePoint {
   private rebuilt(cuts: readonly Key[], versionOf: (step: Span) => Version): SafePoint {
     const starts = [...new Set(['', ...cuts])].sort()
     const versions = starts.map((start, i) => versionOf({ start, end: starts[i + 1] ?? null }))
-    const isStep = (_: unknown, i: number): boolean => versions[i] !== versions[i - 1]
-    const result = new SafePoint(starts.filter(isStep).slice(1), versions.filter(isStep))
+    const result = SafePoint.ofSteps(starts, versions)
     return this.equals(result) ? this : result
+  }
+}
+
+/** Cuts long bounds, which only widens the span. */
+function shortened({ start, end }: Span): Span {
+  const isLong = end !== null && end.length > BOUND_BYTES_MAX
+  return {
+    start: start.slice(0, BOUND_BYTES_MAX),
+    end: isLong ? (prefixEnd(end.slice(0, BOUND_BYTES_MAX)) ?? null) : end,
   }
 }
 
