@@ -55,7 +55,7 @@ function checkJump(name: string, { jump }: Image, stock: Instruction[], edited: 
   // The code that the jump used to skip starts with `crc32c::Unmask`, which rotates by 17 bits.
   const skipped = stock.slice(index + 1, index + 13).map(({ text }) => text)
   assert.match(skipped.join('\n'), /\bror.*0x11\b|\bror.*#17\b|\brol.*\$0xf\b/)
-  assert.match(edited.find(({ address }) => address === jump.address)!.text, /^(nop|mov r0, r0)/)
+  assert.match(edited[index]!.text, /^(nop|mov r0, r0)/)
 }
 
 /** The first instruction passes `O_CLOEXEC`, and the others only move or get shorter. */
@@ -82,25 +82,6 @@ function checkLock({ lockCommands = [], lockFlags }: Image, stock: Instruction[]
   assert.match(after.pop()!, /^(movl \$0x80042, %esi|movk w1, #0x8, lsl #16|orr r1, r1, #(0x80000|524288))$/)
   const kept = before.filter((text) => !removed.includes(text))
   assert.deepEqual(after, kept)
-}
-
-/** The routine lies in code that is now skipped, and both calls of the stub lead into it. */
-function checkCrc(crc: NonNullable<Image['crc']>, stock: Instruction[], edited: Instruction[]): void {
-  const within = (code: Instruction[], edit: Edit) => code.filter((one) => isIn(edit, one))
-  const textIn = (code: Instruction[], edit: Edit) => within(code, edit).map(({ text }) => text)
-  const targetOf = ({ text }: Instruction) => Number(/^(?:j\w+|callq) (0x\w+)$/.exec(text)?.[1])
-  for (const edit of Object.values(crc)) assert.match(within(stock, edit)[0]!.symbol, /^leveldb::crc32c::Extend\(/)
-  const loopEnd = targetOf(within(stock, crc.skip)[0]!)
-  assert.deepEqual(textIn(edited, crc.skip), ['nop', `jmp ${hex(loopEnd)}`])
-  const isInLoop = (address: number) => address >= crc.routine.address && address < loopEnd
-  assert.ok(isInLoop(crc.routine.address + crc.routine.to.length / 2))
-  const entries = stock.filter((one) => !isInLoop(one.address) && isInLoop(targetOf(one)))
-  assert.deepEqual(entries, [])
-  const routine = within(edited, crc.routine)
-  assert.match(textIn(edited, crc.routine).join(';'), /cpuid;.*btl \$0x14, %ecx;jae .*crc32q .*crc32b .*retq(;nop)*$/)
-  assert.deepEqual(textIn(edited, crc.probeCall), [`callq ${hex(crc.routine.address)}`])
-  const afterCheck = routine.find(({ text }) => text === 'movl %edi, %eax')!
-  assert.deepEqual(textIn(edited, crc.tailCall), [`jmp ${hex(afterCheck.address)}`])
 }
 
 const isIn = (edit: Edit | undefined, { address }: Instruction): boolean =>
@@ -152,9 +133,7 @@ for (const [name, { images }] of Object.entries(BINARIES)) {
       checkJump(name, image, stock, edited)
       if (image.openFlags) checkOpenFlags(image.openFlags, stock, edited)
       if (name.startsWith('linux')) checkLock(image, stock, edited)
-      if (image.crc) checkCrc(image.crc, stock, edited)
       const edits = [image.jump, image.openFlags, image.lockFlags, ...(image.lockCommands ?? [])]
-      edits.push(...Object.values(image.crc ?? {}))
       const isOther = (one: Instruction) => !edits.some((edit) => isIn(edit, one))
       assert.deepEqual(edited.filter(isOther), stock.filter(isOther), 'Another instruction has changed.')
       const mapsTables = image.arch.endsWith('64') && !name.startsWith('win32')
