@@ -46,9 +46,9 @@ it('keeps a large value without a copy, unless that would hold much other memory
   const values = [source.subarray(9), source.subarray(50_000)]
   const found = values.map((value, hash) => {
     cache.put(`${hash}`, hash, { version: 1, value })
-    return (cache.find(`${hash}`, hash) as { value: Buffer }).value
+    return (cache.find(`${hash}`, hash) as { value: Uint8Array }).value
   })
-  expect(found.map((value, i) => value.equals(values[i]!))).toEqual([true, true])
+  expect(found.map((value, i) => values[i]!.equals(value))).toEqual([true, true])
   expect(found.map(({ buffer }) => buffer === source.buffer)).toEqual([true, false])
   expect(budget.bytes).toBeGreaterThan(150_000)
   cache.onWritten([0, 1])
