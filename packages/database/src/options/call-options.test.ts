@@ -163,6 +163,11 @@ it('a write hands unrelated names to hooks, even short ones', async () => {
   expect(seen).toMatchObject([own])
 })
 
+it('a name that one call has let pass is still refused by a call whose option it resembles', async () => {
+  await db.put('k', 'v', { from: 'a' } as never)
+  for (let i = 0; i < 2; i++) expect(() => db.iterator({ from: 'a' } as never)).toThrow(coded('BAD_REQUEST'))
+})
+
 it('clear takes unrelated names only for a listener, and never a misspelling', async () => {
   const own: object = { prefix: '', reason: 'test' }
   const misspelt: object = { prefxi: 'a' }

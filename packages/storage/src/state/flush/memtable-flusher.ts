@@ -108,6 +108,19 @@ interface PartBatch {
   historyBytes: number
 }
 
+/** The work of a flush since it last yielded. */
+interface Slice {
+  entries: number
+  bytes: number
+  /** Grows with the load. */
+  bytesMin: number
+  readonly scratch: ScratchBuffer
+}
+
+function isFull({ entries, bytes, bytesMin }: Slice): boolean {
+  return (entries >= SLICE_ENTRIES || bytes >= SLICE_BYTES) && bytes >= bytesMin
+}
+
 /** Tells the host when to call `StateStore.flush`, and lets it steer a flush. */
 export interface FlushControl {
   /** Memory held by unflushed writes, including overwritten ones. */
@@ -390,61 +403,95 @@ export class MemtableFlusher implements FlushControl {
    * could be larger than the last, until memory runs out.
    */
   async #putWrites(part: PartBatch, writes: VersionChainTable, safePoint: SafePoint): Promise<void> {
-    const { clock, engine, memtables, expiries, background } = this.#deps
-    const { batch } = part
-    const scratch = new ScratchBuffer()
-    let entries = 0
-    let bytes = 0
-    let bytesMin = 0
+    const { clock, engine, memtables, background } = this.#deps
+    const slice: Slice = { entries: 0, bytes: 0, bytesMin: 0, scratch: new ScratchBuffer() }
     let sliceStartMs = clock.now()
     for (const list of part.slots) {
       if (list.length >= GAP_KEYS_MIN && writes.versionOf(list.at(-1)!) > safePoint.at(writes.keyOf(list.at(-1)!)))
         part.gap = await findGap(engine, writes.keyOf(list[0]!), writes.keyOf(list.at(-1)!))
-      for (const slot of list) {
-        const key = writes.keyOf(slot)
-        const { version, value, expiresAt } = writes.writeOf(slot, key)
-        const oldest = safePoint.at(key)
-        if (version > oldest) bytes += this.#putHistory(part, writes, slot, key, oldest)
-        if (value === undefined) {
-          batch.delete(dataKey(key))
-        } else {
-          const stored = scratch.take(storedValueBytes(value, expiresAt))
-          writeStoredValue(stored, version, value, expiresAt)
-          batch.put(dataKey(key), stored)
-          if (expiresAt !== undefined) expiries.put(batch, key, expiresAt)
-          bytes += STORED_VALUE_HEADER_BYTES_MAX + value.length
-        }
-        bytes += ENTRY_OVERHEAD_BYTES + key.length
-        if ((++entries < SLICE_ENTRIES && bytes < SLICE_BYTES) || bytes < bytesMin) continue
-        entries = 0
-        bytes = 0
+      for (let next = 0; next < list.length;) {
+        next = this.#fillSlice(slice, part, writes, list, next, safePoint)
+        if (!isFull(slice)) continue
         const before = memtables.unflushedBytes
         // Long pauses would make long slices, so the flush does not queue behind other jobs.
         if (this.#isBackground && !this.#isMemoryFull) await background.pay('repair', sliceStartMs)
         await this.#endSlice()
         sliceStartMs = clock.now()
-        bytesMin = FLUSH_SPEED_RATIO * (memtables.unflushedBytes - before)
+        slice.entries = 0
+        slice.bytes = 0
+        slice.bytesMin = FLUSH_SPEED_RATIO * (memtables.unflushedBytes - before)
       }
     }
   }
 
+  /**
+   * Puts the writes from `start` on, and returns the position of the next. The loop over all rows
+   * has its own function, because V8 would compile it several times within an async one.
+   */
+  #fillSlice(
+    slice: Slice,
+    part: PartBatch,
+    writes: VersionChainTable,
+    list: SlotList,
+    start: number,
+    safePoint: SafePoint,
+  ): number {
+    const { batch } = part
+    let next = start
+    while (next < list.length && !isFull(slice)) {
+      const slot = list[next++]!
+      const key = writes.keyOf(slot)
+      const { version, value, expiresAt } = writes.writeOf(slot, key)
+      const oldest = safePoint.at(key)
+      if (version > oldest) slice.bytes += this.#putHistory(part, writes, slot, key, oldest)
+      if (value === undefined) {
+        batch.delete(dataKey(key))
+      } else {
+        const stored = slice.scratch.take(storedValueBytes(value, expiresAt))
+        writeStoredValue(stored, version, value, expiresAt)
+        batch.put(dataKey(key), stored)
+        if (expiresAt !== undefined) this.#deps.expiries.put(batch, key, expiresAt)
+        slice.bytes += STORED_VALUE_HEADER_BYTES_MAX + value.length
+      }
+      slice.bytes += ENTRY_OVERHEAD_BYTES + key.length
+      slice.entries++
+    }
+    return next
+  }
+
   /** Call after the part is written. Until the memtable is dropped, it hides the older rows. */
   async #updatePointCache({ slots }: PartBatch, writes: VersionChainTable): Promise<void> {
-    const { memtables, points } = this.#deps
     let bytes = 0
     for (const list of slots) {
-      for (const slot of list) {
-        const hash = writes.hashOf(slot)
-        if (!points.wantsFlushed(hash)) continue
-        const key = writes.keyOf(slot)
-        points.put(key, hash, valueOfWrite(writes.writeOf(slot, key)))
-        memtables.trim()
-        bytes += ENTRY_OVERHEAD_BYTES + key.length + writes.valueLengthOf(slot)
+      for (let next = 0; next < list.length;) {
+        const cached = this.#cacheRows(writes, list, next, CACHING_SLICE_BYTES - bytes)
+        next = cached.next
+        bytes += cached.bytes
         if (bytes < CACHING_SLICE_BYTES) continue
         bytes = 0
         await this.#endSlice()
       }
     }
+  }
+
+  #cacheRows(
+    writes: VersionChainTable,
+    list: SlotList,
+    start: number,
+    bytesMax: number,
+  ): { next: number; bytes: number } {
+    const { memtables, points } = this.#deps
+    const cached = { next: start, bytes: 0 }
+    while (cached.next < list.length && cached.bytes < bytesMax) {
+      const slot = list[cached.next++]!
+      const hash = writes.hashOf(slot)
+      if (!points.wantsFlushed(hash)) continue
+      const key = writes.keyOf(slot)
+      points.put(key, hash, valueOfWrite(writes.writeOf(slot, key)))
+      memtables.trim()
+      cached.bytes += ENTRY_OVERHEAD_BYTES + key.length + writes.valueLengthOf(slot)
+    }
+    return cached
   }
 
   /**
