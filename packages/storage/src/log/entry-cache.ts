@@ -70,11 +70,11 @@ export class CachedLogTail {
     return bytes
   }
 
-  /** Evicts the older half of the unpinned entries, or all of them if there are few. */
+  /** Evicts the older half of the unpinned entries. The newest are often not applied yet. */
   evict(): number {
     const evictable = Math.min(this.count, this.pinnedFrom - this.#firstIndex)
     if (evictable <= 0) return 0
-    return this.#shift(evictable <= 16 ? evictable : evictable >>> 1)
+    return this.#shift(Math.ceil(evictable / 2))
   }
 
   #shift(count: number): number {

@@ -49,6 +49,17 @@ describe('a group’s log', () => {
     }
   })
 
+  it('keeps a large entry in memory when it becomes durable, because it is applied next', async () => {
+    const fixture = await openFixture({ cacheBytesMax: 8 * 1024 })
+    const group = fixture.log.createGroup(1)
+    for (let index = 1; index <= 10; index++) {
+      group.append([entry(index, 1, 2048)], undefined)
+      await flushed(fixture)
+      expect(group.entries(index, index, 1e6)).toHaveLength(1)
+    }
+    expect(group.entries(1, 1, 1e6)).toBeUndefined()
+  })
+
   it('keeps new entries pinned when the entries they replace become durable', async () => {
     const { log, clock } = await openFixture({ cacheBytesMax: 1, batchBytesMax: 1000 })
     await clock.drain(40)
