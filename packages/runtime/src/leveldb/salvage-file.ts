@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { constants } from 'node:fs'
 import { copyFile, open, readFile, writeFile } from 'node:fs/promises'
-import type { SpareBuffers } from '@cordillera/base'
 import { readAroundBadSectors } from '@cordillera/storage'
 import { DescriptorHandle } from '../platform/descriptor-handle.js'
 import { FileSystemDiskFile } from '../platform/file-system-disk.js'
@@ -14,11 +13,11 @@ export interface SalvagedFile {
 
 /**
  * Reads all that the disk can still read of a file. Throws every error but the EIO of a read. The
- * bytes may come from `spares`, if Node.js lets `readFile` take a buffer.
+ * bytes may be in a buffer from `allocate`, if this Node.js lets `readFile` take one.
  */
-export async function salvageFile(path: string, spares?: SpareBuffers): Promise<SalvagedFile> {
+export async function salvageFile(path: string, allocate?: (bytes: number) => Buffer): Promise<SalvagedFile> {
   try {
-    const reading = spares ? readFile(path, { buffer: (size) => spares.allocate(size) }) : readFile(path)
+    const reading = allocate ? readFile(path, { buffer: allocate }) : readFile(path)
     return { bytes: await reading, hasBadSector: false }
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EIO') throw error
