@@ -75,6 +75,11 @@ export class CallLatches {
     for (const waiter of latch.waiters) waiter(NEVER)
   }
 
+  /** True if every key is free. */
+  get isEmpty(): boolean {
+    return this.#reads.size + this.#updates.size + this.#spans.size === 0 && this.#clears.isEmpty
+  }
+
   isFree(key: Key): boolean {
     if (this.#reads.has(key) || this.#updates.has(key) || this.#clearOf(key) !== undefined) return false
     for (const { start, end } of this.#spans) if (key >= start && key < end) return false
@@ -185,6 +190,10 @@ class KeyLatches {
   readonly #latest = new Map<KeyLatch['id'], KeyLatch>()
   /** The number of latches that are filed under their keys. */
   #collisions = 0
+
+  get size(): number {
+    return this.#latest.size
+  }
 
   get(key: Key): KeyLatch | undefined {
     return this.#latest.size === 0 ? undefined : this.#latest.get(this.#idOf(key))

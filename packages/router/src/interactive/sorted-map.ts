@@ -19,6 +19,10 @@ export class SortedMap<Value> {
     this.#root = root
   }
 
+  get isEmpty(): boolean {
+    return this.#root === undefined
+  }
+
   /** Undefined removes the key. */
   with(key: Key, value: Value | undefined): SortedMap<Value> {
     return new SortedMap(changed(this.#root, key, value))
