@@ -28,11 +28,11 @@ it.each([false, true])('caches the rest of the span of a scan, and no more (reve
 it.each([false, true])('reads a little past the end of a finished scan (reverse: %s)', async (reverse) => {
   const model = await afterMisses()
   const spanAt = (step: number) => {
-    const n = 450 + (reverse ? -step : step)
+    const n = 470 + (reverse ? -step : step)
     return { start: keyOf(n), end: keyOf(n + 6), reverse }
   }
   await scan(model, spanAt(0))
-  expect([await model.read(spanAt(100)), await model.read(spanAt(350))]).toEqual([true, false])
+  expect([await model.read(spanAt(100)), await model.read(spanAt(415))]).toEqual([true, false])
 })
 
 it.each([false, true])('reads only a part of a large gap (reverse: %s)', async (reverse) => {
@@ -44,7 +44,11 @@ it.each([false, true])('reads only a part of a large gap (reverse: %s)', async (
 
 it.each([false, true])('reads past a lone page (reverse: %s)', async (reverse) => {
   const model = await afterMisses()
+  // A slow engine reads no gap, so this page stays alone.
+  model.engine.isSlow = true
   await scan(model, { start: keyOf(400), end: keyOf(410) })
+  model.engine.isSlow = false
+  expect(await scan(model, { start: keyOf(400), end: keyOf(410) })).toBe(true)
   const span = { start: keyOf(100), end: keyOf(800) }
   await scan(model, { ...span, reverse })
   expect(await model.read({ ...span, limit: 1_000 })).toBe(true)
