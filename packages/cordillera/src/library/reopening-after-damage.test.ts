@@ -89,9 +89,15 @@ it.each(['first owner', 'former sharer'])('the %s opens again without accepting 
 
 it('stays stopped if the damage keeps coming back', async () => {
   const db = await opened()
+  const openEngine = ClassicLevelEngine.open.bind(ClassicLevelEngine)
+  const opens = vi.spyOn(ClassicLevelEngine, 'open')
   for (let i = 0; i < REOPENS_AFTER_DAMAGE_MAX; i++) {
+    // Otherwise the database could be open again between two polls.
+    const seen = Promise.withResolvers<void>()
+    opens.mockImplementationOnce((...args) => seen.promise.then(() => openEngine(...args)))
     await failFlush(db)
     await expect.poll(() => codeOf(db.get('a')), SLOWLY).toBe('UNAVAILABLE')
+    seen.resolve()
     await expect.poll(() => codeOf(db.get('a')), SLOWLY).toBe('ok')
   }
   await failFlush(db)
