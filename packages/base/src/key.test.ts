@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { expect, it } from 'vitest'
-import { copyKey, hasDuplicateKey, isAscii, keyAt, seededHashOfKey } from './key.js'
+import { copyKey, fnvOfKey, hasDuplicateKey, isAscii, keyAt, seededHashOfKey } from './key.js'
 
 const LENGTHS = [0, 1, 23, 24, 25, 27, 4096, 4101]
 const keyOfLength = (length: number) => Array.from({ length }, (_, i) => String.fromCharCode((i * 37) & 0xff)).join('')
@@ -32,4 +32,13 @@ it('tells duplicate keys from keys with equal hashes', () => {
 it('looks for characters beyond ASCII only from the given position', () => {
   expect([0, 1, 0].map((start) => isAscii('\xe9abc\x7f', start))).toEqual([false, true, false])
   expect(['a\x80', 'a\u20ac', 'a\ud800', ''].map((text) => isAscii(text))).toEqual([false, false, false, true])
+})
+
+it('computes the published values of FNV-1a', () => {
+  expect(['', 'a', 'foobar'].map((key) => fnvOfKey(key) >>> 0)).toEqual([0x811c9dc5, 0xe40c292c, 0xbf9cf968])
+})
+
+it.each(LENGTHS)('takes one step of FNV-1a for the byte after %i others', (length) => {
+  const key = keyOfLength(length)
+  expect(fnvOfKey(`${key}\xfe`)).toBe(Math.imul(fnvOfKey(key) ^ 0xfe, 0x01000193))
 })

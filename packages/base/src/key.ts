@@ -101,16 +101,24 @@ export function hasDuplicateKey(items: readonly { readonly key: Key }[]): boolea
     .some((key, i, sorted) => i > 0 && key === sorted[i - 1])
 }
 
-/** Folded FNV-1a of 30 bits, which V8 keeps as a small integer. Collisions are easy to craft. */
-export function hashOfKey(key: Key): number {
-  let hash = 0x811c9dc5
-  for (let i = 0; i < key.length; i++) hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
-  return (hash ^ (hash >>> 16)) & 0x3fffffff
-}
-
-/** Holds a long key while it is hashed, so that it can be read four bytes at a time. */
+/** Holds a long key while it is hashed. Reading a joined or sliced string is several times slower. */
 const hashedWords = new Int32Array(1024)
 const hashedBytes = Buffer.from(hashedWords.buffer) as Latin1Buffer
+
+/** FNV-1a as a signed integer. Stored data depends on it, so it must not change. */
+export function fnvOfKey(key: Key): number {
+  let hash = 0x811c9dc5 | 0
+  const copied = key.length < LONG_KEY_BYTES ? 0 : hashedBytes.latin1Write(key, 0)
+  for (let i = 0; i < copied; i++) hash = Math.imul(hash ^ hashedBytes[i]!, 0x01000193)
+  for (let i = copied; i < key.length; i++) hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
+  return hash
+}
+
+/** Folded FNV-1a of 30 bits, which V8 keeps as a small integer. Collisions are easy to craft. */
+export function hashOfKey(key: Key): number {
+  const hash = fnvOfKey(key)
+  return (hash ^ (hash >>> 16)) & 0x3fffffff
+}
 
 /**
  * Not cryptographic, but keys crafted to collide under one seed do not collide under others. The

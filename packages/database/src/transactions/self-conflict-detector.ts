@@ -22,6 +22,11 @@ export function noteWrite(source: object, key: Key): void {
   if (trace?.isRunning && trace.source === source) trace.written.add(key)
 }
 
+/** Like {@link noteWrite}, for a batch. */
+export function noteWrites(source: object, writes: readonly { readonly key: Key }[]): void {
+  if (traces.getStore() !== undefined) for (const { key } of writes) noteWrite(source, key)
+}
+
 /**
  * Ends the retries of a transaction whose function writes one of its keys through the database
  * instead of `tx`. Such a transaction conflicts with itself in every attempt.

@@ -27,7 +27,7 @@ import type { Call, DatabaseStore } from '../store/database-store.js'
 import { unlessCancelled, untilAborted } from '../waiting.js'
 import { CallHost } from './call-host.js'
 import { LazyTransactionProxy, type ProxiedDatabase, type TransactionProxyDeps } from './lazy-transaction-proxy.js'
-import { noteWrite, SelfConflictDetector } from './self-conflict-detector.js'
+import { noteWrites, SelfConflictDetector } from './self-conflict-detector.js'
 import { TransactionReader } from './transaction-reader.js'
 import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
 
@@ -156,7 +156,7 @@ class RunningTransaction<Tx extends ProxiedDatabase> extends CallHost {
       this.#mayHaveCommitted = hasCode(error, 'OUTCOME_UNKNOWN')
       throw this.#selfConflicts.explain(error as CordilleraError, mutations)
     }
-    for (const { key } of mutations) noteWrite(this.#deps.store.source, key)
+    noteWrites(this.#deps.store.source, mutations)
     return this.version
   }
 

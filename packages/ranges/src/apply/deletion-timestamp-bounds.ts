@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { ByteReader, ByteWriter, Key, Version } from '@cordillera/base'
+import { type ByteReader, type ByteWriter, fnvOfKey, type Key, type Version } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import { TIMESTAMPS_PER_MS } from '../data/expiry.js'
 import { SYSTEM_SPAN } from '../data/keyspace.js'
@@ -208,7 +208,6 @@ const CELLS = 256
 
 /** Folded FNV-1a. Replicas must agree on it, so a change needs a new dedup table format. */
 function cellOf(key: Key): number {
-  let hash = 0x811c9dc5
-  for (let i = 0; i < key.length; i++) hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
+  const hash = fnvOfKey(key)
   return (hash ^ (hash >>> 8) ^ (hash >>> 16) ^ (hash >>> 24)) & (CELLS - 1)
 }

@@ -1,5 +1,5 @@
 import { crc32 } from 'node:zlib'
-import { asBuffer, CordilleraError, type Key, ScratchBuffer, writeU32 } from '@cordillera/base'
+import { asBuffer, CordilleraError, fnvOfKey, type Key, ScratchBuffer, writeU32 } from '@cordillera/base'
 
 /**
  * Every row of the engine ends with a CRC-32 of its key and value. LevelDB may return damaged rows
@@ -40,8 +40,7 @@ export function tryVerifyRow(key: Key, row: Uint8Array): Uint8Array | undefined 
 
 /** Seeded with the key's FNV-1a hash, which changes whenever a single character does. */
 function checksumOf(key: Key, value: Uint8Array): number {
-  let seed = 0x811c9dc5
-  for (let i = 0; i < key.length; i++) seed = Math.imul(seed ^ key.charCodeAt(i), 0x01000193)
+  const seed = fnvOfKey(key)
   // zlib ignores the seed for some empty buffers, depending on how they were used before.
   return value.length === 0 ? seed : crc32(value, seed >>> 0)
 }
