@@ -24,11 +24,13 @@ test.each(['iterator', 'keys', 'values', 'entries'] as const)(
 )
 
 test.each([
-  [1_000, 1 << 20],
-  [128 << 10, 2 << 20],
-  [1 << 20, 4 << 20],
-])('after values of %i bytes, an iterator asks for a page of %i bytes', async (valueBytes, pageBytes) => {
+  [1_000, 1 << 20, 'standalone'],
+  [128 << 10, 2 << 20, 'standalone'],
+  [1 << 20, 4 << 20, 'standalone'],
+  [1 << 20, 1 << 20, 'in a cluster'],
+])('after values of %i bytes, an iterator asks for a page of %i bytes, %s', async (valueBytes, pageBytes, place) => {
   const { db, store } = fakeDatabase()
+  Object.assign(store, { isStandalone: place === 'standalone' })
   for (const key of KEYS.slice(0, 17)) await db.put(key, 'x'.repeat(valueBytes))
   const scan = vi.spyOn(store, 'scan')
   let count = 0

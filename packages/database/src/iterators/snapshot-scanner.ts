@@ -6,7 +6,7 @@ import type { Call, DatabaseStore } from '../store/database-store.js'
 import { isTraced } from '../tracing.js'
 import { abort, onAbort } from '../waiting.js'
 import { borrowSnapshot, type IteratorSnapshot, NO_SNAPSHOT, type SnapshotOption } from './database-snapshot.js'
-import type { PageSource } from './scan-page-reader.js'
+import { PAGE_BYTES, type PageSource } from './scan-page-reader.js'
 
 /** The parts of a database that its iterators use. */
 export interface ScanHost {
@@ -110,10 +110,12 @@ export class SnapshotScanner implements PageSource {
     start: Key,
     end: Key,
     limit: number,
-    bytesMax: number,
+    wantedBytes: number,
     sinceMs: number | undefined,
   ): ScanPage | Promise<ScanPage> {
     const { reverse, values } = this.#options
+    // A page has one deadline, which a larger one would miss on a slow link.
+    const bytesMax = this.#store!.isStandalone ? wantedBytes : PAGE_BYTES
     const plan: ScanPlan = { start, end, reverse, values, limit, bytesMax, at }
     const call = { sinceMs, cancellation: this.#cancellation }
     return isTraced() ? this.#scanTraced(plan, call) : this.#scan(plan, call)
