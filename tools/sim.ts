@@ -130,6 +130,7 @@ function resultOf(report: SeedReport) {
     ...(report.locks === undefined ? {} : { locks: report.locks }),
     ...(report.etcd === undefined ? {} : { etcd: report.etcd }),
     ...(report.counters === undefined ? {} : { counters: report.counters }),
+    ...(report.stocks === undefined ? {} : { stocks: report.stocks }),
     ...(watches === undefined ? {} : { watches }),
     ...(transactions === undefined ? {} : { transactions }),
   }

@@ -18,7 +18,14 @@ import { closedAfterTest, scratchDirectory, startCluster } from '../support/scra
  * with `UPGRADE_PENDING` and write nothing before finalizing, and succeed afterwards. Each call
  * gets an empty keyspace, and may check its own result with `expect`.
  */
-const GATED_CALLS: Record<string, (db: Cordillera) => Promise<unknown>> = {}
+const GATED_CALLS: Record<string, (db: Cordillera) => Promise<unknown>> = {
+  'an add with a bound': async (db) => expect(await db.add('stock', 3, { max: 3 })).toBe(3),
+  'a batch with a bound': (db) =>
+    db.batch([
+      { type: 'put', key: 'order', value: '1' },
+      { type: 'add', key: 'stock', by: 1, min: 0 },
+    ]),
+}
 
 const HAS_NEW_PROTOCOL = PROTOCOL_NEWEST > LAST_RELEASE.protocol
 

@@ -132,6 +132,7 @@ const modify = fc.record({
   key,
   by: fc.integer({ min: -9, max: 9 }),
   hasTtl: fc.boolean(),
+  bounds: fc.constantFrom<{ min?: number; max?: number }>({}, {}, { min: 0 }, { max: 300 }, { min: -5, max: 5 }),
 })
 /**
  * Tries or releases one of two locks. Writes use the lock that was taken last, even after its
@@ -388,9 +389,11 @@ class ModelTestRun {
       this.#main.data.set(stored, { value: old.value, version: this.#version, days: 3 * EXPIRIES.ttl.days })
       return
     }
-    const added = db.add(own, call.by, { ...options, ...(call.hasTtl && { ttl }) })
+    const added = db.add(own, call.by, { ...options, ...call.bounds, ...(call.hasTtl && { ttl }) })
     const sum = Number(old?.value ?? 0) + call.by
     if (Number.isNaN(sum)) return expect(added).rejects.toMatchObject({ code: 'NOT_AN_INTEGER' })
+    const { min = sum, max = sum } = call.bounds
+    if (sum < min || sum > max) return expect(added).rejects.toMatchObject({ code: 'OUT_OF_BOUNDS' })
     expect(await added).toBe(sum)
     const days = old === undefined && call.hasTtl ? EXPIRIES.ttl.days : old?.days
     await this.#applyWritten(call, { value: String(sum), version: undefined, days })
@@ -433,7 +436,7 @@ class ModelTestRun {
   async #writeOne(view: View, { operation, byOption }: Drawn<typeof write>): Promise<void> {
     if (operation.type === 'add' && view.attempt === undefined) {
       const { by, days } = additionOf(operation)
-      return this.#modify({ ...operation, kind: 'add', byOption, by, hasTtl: days !== undefined })
+      return this.#modify({ ...operation, kind: 'add', byOption, by, hasTtl: days !== undefined, bounds: {} })
     }
     if (withoutDoubtfulAdds(view, [operation]).length === 0) return
     const [db, sublevel] = receiverOf(view, { level: operation.level, byOption })

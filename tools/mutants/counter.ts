@@ -2,6 +2,7 @@ import type { Mutant } from './mutant.js'
 
 const ROUTER = 'packages/router/src/'
 const APPLY = 'packages/ranges/src/apply/apply-transaction.ts'
+const COUNTER = 'packages/ranges/src/data/counter.ts'
 const test = 'packages/simulation-tests/src/scenarios/counters.test'
 const profile = 'counters'
 
@@ -11,6 +12,11 @@ const once = {
   find: "committed?.kind === 'done' || committed?.kind === 'unknown'",
   test,
   title: 'a counter rises once',
+}
+const bounded = {
+  row: 'rule: an addition fails exactly if its sum is beyond a bound',
+  test,
+  title: 'fails as a whole beyond',
 }
 const neverConflicts = {
   row: 'rule: an addition conflicts only if its transaction has read the key',
@@ -76,6 +82,34 @@ export const counterMutants: readonly Mutant[] = [
     test,
     title: 'fails as a whole',
   },
+  { name: 'floor-ignored', ...bounded, file: COUNTER, find: 'sum < min', put: 'false', profile },
+  { name: 'ceiling-ignored', ...bounded, file: COUNTER, find: 'sum > max', put: 'false', profile },
+  { name: 'floor-excludes-itself', ...bounded, file: COUNTER, find: 'sum < min', put: 'sum <= min', profile },
+  {
+    name: 'verdict-forgotten',
+    ...bounded,
+    file: `${ROUTER}commit/transaction-committer.ts`,
+    find: "attempt.sendToRecord({ step: 'recall', outOfBoundsAt: position }, guard)",
+    put: 'failure',
+    profile,
+  },
+  {
+    name: 'verdict-on-stale-reads',
+    ...bounded,
+    file: `${ROUTER}commit/transaction-coordinator.ts`,
+    find: 'isFailedAddition(error) &&',
+    put: 'false &&',
+    title: 'came from a stale read',
+  },
+  {
+    name: 'folded-bound-stays',
+    ...bounded,
+    file: COUNTER,
+    find: 'pick(first + later.by, second ?? first + later.by)',
+    put: 'pick(first, second ?? first)',
+    test: 'packages/cordillera/src/library/counter-bounds.test',
+    title: 'holds each bound for its own sum',
+  },
   {
     name: 'counter-commits-without-its-event',
     row: '93: a counter rises without the other writes',
@@ -130,7 +164,14 @@ export const counterMutants: readonly Mutant[] = [
     test,
     title: 'waits for the reservation',
   },
-  { name: 'second-addition-replaces-the-first', ...folded, find: 'by: earlier.by + by', put: 'by', profile },
+  {
+    name: 'second-addition-replaces-the-first',
+    ...folded,
+    file: COUNTER,
+    find: 'earlier.by + later.by',
+    put: 'later.by',
+    profile,
+  },
   {
     name: 'addition-ignores-an-earlier-put',
     ...folded,

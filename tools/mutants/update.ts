@@ -15,7 +15,7 @@ export const updateMutants: readonly Mutant[] = [
     name: 'update-drops-an-add',
     row: "rule: the add of a hook stays an add in an update's write",
     file: `${UPDATES}read-modify-write-round.ts`,
-    find: "by: mutation.kind === 'add' ? mutation.by : undefined,",
+    find: 'by: mutation.by,',
     put: '',
     test: 'packages/cordillera/src/library/batch-adds',
   },

@@ -119,6 +119,8 @@ export {
   IncrementSchema,
   type Info,
   KeyspaceSchema,
+  MaxSumSchema,
+  MinSumSchema,
   PAGE_ENTRIES_MAX,
   StrictObject,
   TIMEOUT_MS_MAX,

@@ -36,6 +36,8 @@ export const IncrementSchema = Type.Integer({
   maximum: COUNTER_BOUND - 1,
   description: 'Add this number to the counter. An absent key counts as 0.',
 })
+export const MinSumSchema = { ...IncrementSchema, description: 'Fail with `OUT_OF_BOUNDS` if the sum would be lower.' }
+export const MaxSumSchema = { ...IncrementSchema, description: 'Fail with `OUT_OF_BOUNDS` if the sum would be higher.' }
 export const WhileSchema = positiveUpTo(
   Number.MAX_SAFE_INTEGER,
   'The `until` of a lock. The request takes effect before anybody else can get that lock, or never.',

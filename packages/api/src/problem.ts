@@ -37,7 +37,7 @@ export const ProblemSchema = Type.Object(
       ),
     ),
     counter: Type.Optional(
-      Type.Object(batchOperation, { description: 'With `NOT_AN_INTEGER` from a batch: the last `add` of the key.' }),
+      Type.Object(batchOperation, { description: 'If an addition has failed a batch: the last `add` of the key.' }),
     ),
     holder: Type.Optional(
       Type.Object({ id: Type.String(), token: Type.Integer() }, { description: 'With `LOCK_HELD`: the holder.' }),

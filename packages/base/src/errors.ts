@@ -29,6 +29,7 @@ const kinds = {
   },
   LOCK_HELD: { status: 409, retry: 'same-node', title: 'Another client holds the lock' },
   NOT_AN_INTEGER: { status: 409, retry: 'never', title: 'The value or the sum is not a counter; nothing was written' },
+  OUT_OF_BOUNDS: { status: 409, retry: 'never', title: 'The sum is below min or above max; nothing was written' },
   UPGRADE_PENDING: { status: 409, retry: 'never', title: 'The feature needs a finalized upgrade' },
   SNAPSHOT_EXPIRED: { status: 410, retry: 'never', title: 'The snapshot has expired' },
   COMPACTED: { status: 410, retry: 'never', title: 'The history does not reach back to this version' },

@@ -5,6 +5,7 @@ checkNodeVersion()
 
 export type { ErrorCode } from '@cordillera/base'
 export {
+  type AddBounds,
   type AddOperation,
   type AddOptions,
   type BackupInfo,

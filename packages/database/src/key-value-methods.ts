@@ -79,6 +79,7 @@ export interface KeyValueMethods<KDefault, VDefault> extends TypedLevel<KDefault
    * The call takes effect once, and never conflicts with another. A counter is stored as decimal
    * text, and lies strictly between -2^52 and 2^52. Otherwise this fails with `NOT_AN_INTEGER`. It
    * fails with `BAD_REQUEST` unless the value encoding reads that text back, as `'json'` does.
+   * With `min` or `max`, a sum beyond them fails with `OUT_OF_BOUNDS`.
    *
    * It runs no hooks and emits no `write` event. Inside a transaction it does both, like an
    * `AddOperation` of a batch, and it resolves to undefined because it reads nothing.

@@ -29,3 +29,11 @@ export function writeKeys(writer: ByteWriter, keys: readonly Key[]): void {
   writer.varint(keys.length)
   for (const key of keys) writer.key(key)
 }
+
+export function writeSigned(writer: ByteWriter, value: number): void {
+  writer.u8(Number(value < 0)).varint(Math.abs(value))
+}
+
+export function readSigned(reader: ByteReader): number {
+  return reader.u8() === 1 ? 0 - reader.varint() : reader.varint()
+}

@@ -149,6 +149,15 @@ function layouts(protocol: number): string[] {
       return entry((block, n) => block.transact(n, 'n', { transaction: { ...session, sequence: n }, ...lock }))
     }),
     line('recall add', () => entry((block, n) => block.transact(n, 'k', { step: 'recall', notAnIntegerAt: 1 }))),
+    line('bounded add', () => entry((block, n) => block.transact(n, 'n', { step: 'add', by: -7, min: -300, max: 9 }))),
+    line('bounded group', () => {
+      const mutations = [
+        { ...additions[0], min: 0 },
+        { ...additions[1], max: 400 },
+      ]
+      return entry((block, n) => block.transact(n, 'n', { step: 'group', mutations }))
+    }),
+    line('recall bound', () => entry((block, n) => block.transact(n, 'k', { step: 'recall', outOfBoundsAt: 1 }))),
   ]
 }
 

@@ -6,6 +6,7 @@ export type { LockWaiter } from './interactive/lock-wait-queues.js'
 export { runTransaction, type TransactionCounts, type TransactionHost } from './interactive/run-transaction.js'
 export { SortedMap } from './interactive/sorted-map.js'
 export {
+  type BufferedChange,
   type Isolation,
   type ReadResult,
   type TransactionChange,

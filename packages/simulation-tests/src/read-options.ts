@@ -1,7 +1,7 @@
 import { FAULT_KINDS, type FaultKind, PROFILES } from '@cordillera/simulator'
 import { type Static, type TProperties, Type } from 'typebox'
 import { Errors } from 'typebox/schema'
-import { COUNTER_SPLIT_KEYS } from './workloads/counter-keys.js'
+import { COUNTER_SPLIT_KEYS, STOCKS } from './workloads/counter-keys.js'
 import { FIRST_REQUESTS } from './workloads/stale-routing-workload.js'
 
 const count = (minimum: number, maximum: number) => Type.Integer({ minimum, maximum })
@@ -64,6 +64,17 @@ const SeedOptionsSchema = closed({
       /** The time to live of the counters that expire. */
       ttlMs: count(1, 3_600_000),
       hasWatch: Type.Boolean(),
+    }),
+  ),
+  /** Counters with bounds. They need a cluster whose nodes all run this release. */
+  stocks: Type.Optional(
+    closed({
+      clients: count(1, 100),
+      thinkMsMax: count(1, 3_600_000),
+      /** Number of splits between the counters before the faults begin. */
+      splits: count(0, STOCKS.length - 1),
+      initial: count(0, 1_000_000),
+      capacity: count(1, 10_000_000),
     }),
   ),
   /** The first request of each client that sleeps through the faults. */

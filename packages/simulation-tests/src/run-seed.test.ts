@@ -106,3 +106,9 @@ test('counters are the sums of their events, while their ranges change', async (
   const { inOneRange, countersInOneRange, countersApart, readings } = counters!
   expect(Math.min(inOneRange + countersInOneRange + countersApart, readings)).toBeGreaterThan(20)
 })
+
+test('stocks stay within their bounds, and each refusal is earned', async ({ signal }) => {
+  const { violations, stocks } = await run(2, 'counters', 5_000, signal)
+  expect(violations).toEqual([])
+  expect(Math.min(...Object.values(stocks!))).toBeGreaterThan(5)
+})

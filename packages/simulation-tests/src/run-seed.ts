@@ -21,6 +21,7 @@ import { PartitionedClientWorkload } from './workloads/partitioned-client-worklo
 import { RegisterWorkload } from './workloads/register-workload.js'
 import { connect } from './workloads/requests.js'
 import { StaleRoutingWorkload } from './workloads/stale-routing-workload.js'
+import { StockWorkload } from './workloads/stock-workload.js'
 import { StrictSerializabilityWorkload } from './workloads/strict-serializability-workload.js'
 import { TransactionWorkload } from './workloads/transaction-workload.js'
 import { UpdateWorkload } from './workloads/update-workload.js'
@@ -45,6 +46,7 @@ export interface SeedReport {
   readonly locks: LockWorkload['counts'] | undefined
   readonly etcd: EtcdWorkload['counts'] | undefined
   readonly counters: CounterWorkload['counts'] | undefined
+  readonly stocks: StockWorkload['counts'] | undefined
   /** Number of answered operations, not counting interactive transactions. */
   readonly operations: number
   /** Number of injected faults, by kind. */
@@ -124,8 +126,9 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const updates = hasOnlyOwnClients ? undefined : new UpdateWorkload(cluster)
   const sleepers = new StaleRoutingWorkload(cluster)
   const counters = options.counters && new CounterWorkload(cluster, options.counters)
+  const stocks = options.stocks && new StockWorkload(cluster, options.stocks)
   const main = hasOnlyOwnClients ? (etcd ?? locks) : invariants
-  const groups = [workload, main, bank, transactions, watches, order, cutOff, updates, counters].filter(
+  const groups = [workload, main, bank, transactions, watches, order, cutOff, updates, counters, stocks].filter(
     (group) => group !== undefined,
   )
   const violations: string[] = []
@@ -171,6 +174,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     const acknowledged = [...workload.acknowledged, ...(order?.acknowledged ?? [])]
     if (watches !== undefined) await cluster.settle(watches.check(acknowledged), WATCHES_MS)
     if (counters !== undefined) await cluster.settle(counters.check(), WATCHES_MS)
+    if (stocks !== undefined) await cluster.settle(stocks.check(), WATCHES_MS)
     if (cutOff !== undefined) await cluster.settle(cutOff.check(LIVENESS_MS), SLEEPERS_MS)
     if (options.sleepers !== undefined) await cluster.settle(sleepers.check(LIVENESS_MS), SLEEPERS_MS)
     violations.push(...(await compareReplicas(cluster)))
@@ -190,6 +194,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     }
     if (options.sleepers !== undefined) await cluster.settle(sleepers.connect(options.sleepers), SLEEPERS_MS)
     if (counters !== undefined) await cluster.settle(counters.prepare(), LIVENESS_MS)
+    if (stocks !== undefined) await cluster.settle(stocks.prepare(), LIVENESS_MS)
     if (locks !== undefined) await cluster.settle(locks.connect(), LOCKS_MS)
     if (cutOff !== undefined) await cluster.settle(cutOff.connect(), SLEEPERS_MS)
     for (let i = 1; i <= (options.sharedClients ?? 0); i++) {
@@ -213,7 +218,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     workload.operations +
     invariants.operations +
     (bank?.operations ?? 0) +
-    (counters?.operations ?? 0) +
+    (counters?.operations ?? stocks?.counts.transfers ?? 0) +
     (locks?.counts.holds ?? etcd?.counts.answers ?? 0)
   const perSecond = answered / (clock.now() / 1_000)
   if (!isBroken() && options.workload.clients > 0 && perSecond < OPERATIONS_PER_SECOND_MIN)
@@ -229,6 +234,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     locks: locks?.counts,
     etcd: etcd?.counts,
     counters: counters?.counts,
+    stocks: stocks?.counts,
     operations: answered,
     faults: faults.counts,
     faultsDrawn: faults.faultsDrawn,

@@ -12,7 +12,7 @@ import {
   UPGRADE_STEPS,
 } from '@cordillera/simulator'
 import type { OptionsOf, SeedOptions } from './read-options.js'
-import { COUNTER_SPLIT_KEYS } from './workloads/counter-keys.js'
+import { COUNTER_SPLIT_KEYS, STOCKS } from './workloads/counter-keys.js'
 import { FIRST_REQUESTS } from './workloads/stale-routing-workload.js'
 
 const FAULTS_BY_PROFILE = {
@@ -124,6 +124,13 @@ function drawCounters(random: SeededRandom, hasWatch: boolean): OptionsOf<'count
   return { clients: 2, thinkMsMax: 200, splits: 1 + random.below(2), ttlMs: oneOf(random, [20, 150, 1_000]), hasWatch }
 }
 
+/** Small stocks often meet their bounds, and large ones never do. */
+function drawStocks(random: SeededRandom): OptionsOf<'stocks'> {
+  const initial = oneOf(random, [8, 20, 50, 100_000])
+  const thinkMsMax = oneOf(random, [10, 60])
+  return { clients: 6, thinkMsMax, splits: random.below(STOCKS.length), initial, capacity: 2 * initial }
+}
+
 /** Zones may be uneven, and the preference may name one that has no machine. */
 function drawZones(random: SeededRandom, machines: number): OptionsOf<'zones'> {
   const zone = (): string => `zone=${oneOf(random, ['a', 'b', 'c'])}`
@@ -206,15 +213,19 @@ function withCounters({ seed, faults, delays, log, state, workload, ...swarm }: 
   const random = new SeededRandom(seed + 2 ** 36)
   const changes = { split: 50, merge: 50, transfer: 20, kill: 4, 'power-loss': 2, reset: 12 }
   const frequencies = { ...faults.frequencies, decommission: 0, depose: 0, move: 0, ...changes }
+  const hasStocks = seed % 2 === 0
+  const splitKeys = hasStocks ? STOCKS : COUNTER_SPLIT_KEYS
   return {
     seed,
     profile: 'counters',
     nodes: 3,
     ranges: 1,
     faultsMs: 5_000,
-    faults: { frequencies, pauseMsMax: 300, durationMsMax: 500, splitKeys: COUNTER_SPLIT_KEYS },
+    faults: { frequencies, pauseMsMax: 300, durationMsMax: 500, splitKeys },
     workload: { ...workload, clients: 0 },
-    counters: { ...drawCounters(random, true), clients: 4, thinkMsMax: 60 },
+    ...(hasStocks
+      ? { stocks: drawStocks(random) }
+      : { counters: { ...drawCounters(random, true), clients: 4, thinkMsMax: 60 } }),
     delays,
     log,
     state,

@@ -71,6 +71,9 @@ const GUARD_FIELDS: Generators<keyof WriteGuard> = {
   inherits: () => true,
 }
 
+const bound = ({ values }: Context): number | undefined =>
+  values.chance() ? undefined : values.pick([1, -1]) * values.count()
+
 const STEP_FIELDS: Generators<Exclude<KeyOfAny<TransactionStep>, 'step'>> = {
   by: ({ values }) => values.pick([1, -1]) * values.count(1, COUNTER_BOUND - 1),
   ttlMs,
@@ -86,6 +89,9 @@ const STEP_FIELDS: Generators<Exclude<KeyOfAny<TransactionStep>, 'step'>> = {
   others: ({ values }) => values.list(() => values.count(), 63),
   mismatch: ({ values }) => (values.chance() ? { version: values.timestamp() } : { position: values.count() }),
   notAnIntegerAt: count,
+  outOfBoundsAt: count,
+  min: bound,
+  max: bound,
   added: spans,
   dropped: spans,
   bytesMax: count,
@@ -206,6 +212,14 @@ function mutation(context: Context, index: number): Mutation {
   const { idempotency, before, ...allowed } = guard(context, kind) ?? {}
   // A step may name each key only once.
   const own = index < 2 ? { key: chosen, guard: allowed } : { key: chosen + index }
-  if (kind === 'add') return { kind, by: STEP_FIELDS.by(context), ttlMs: ttlMs(context), ...own } as Mutation
+  if (kind === 'add')
+    return {
+      kind,
+      by: STEP_FIELDS.by(context),
+      ttlMs: ttlMs(context),
+      min: bound(context),
+      max: bound(context),
+      ...own,
+    } as Mutation
   return { kind, value: values.value(), ...own } as Mutation
 }

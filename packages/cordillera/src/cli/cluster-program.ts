@@ -189,6 +189,8 @@ function addKv(add: AddCommand): void {
     )
   write('del <key>', 'delete a key', kvDel)
   const count = write('add <key> [number]', 'add to a counter and print the sum; by default 1', kvAdd)
+  count.option('--min <number>', 'fail, and write nothing, if the sum would be lower')
+  count.option('--max <number>', 'fail, and write nothing, if the sum would be higher')
   count.option('--ttl-ms <ms>', 'time to live, if this creates the counter')
   const touch = write('touch <key>', 'give a key a new time to live', kvTouch)
   touch.requiredOption('--ttl-ms <ms>', 'delete the key after this long, such as 500 or 10m')

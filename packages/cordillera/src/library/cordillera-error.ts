@@ -9,6 +9,7 @@ export interface ErrorDetails {
    */
   readonly VERSION_MISMATCH: { readonly key: string | Buffer; readonly version: number | undefined }
   readonly NOT_AN_INTEGER: { readonly key: string | Buffer }
+  readonly OUT_OF_BOUNDS: { readonly key: string | Buffer }
   readonly KEY_NOT_FOUND: { readonly key: string | Buffer }
   /** `holder` is missing while a lock that was broken runs out. */
   readonly LOCK_HELD: { readonly holder?: { readonly id: string; readonly token: number } }

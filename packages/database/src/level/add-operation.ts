@@ -3,7 +3,7 @@
 // prefixed. Hooks and listeners see the `add` itself, and never the carrier.
 import { badRequest } from '@cordillera/base'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
-import { checkIncrement } from '../options/write-options.js'
+import { checkAddition } from '../options/write-options.js'
 import { currentMeter, withMeter } from './batch-meter.js'
 import { checkCounterEncoding } from './counter-encoding.js'
 import type { Encodings } from './formats.js'
@@ -14,6 +14,8 @@ const IS_CARRIER = Symbol('carries an add')
 interface Operation {
   type?: string
   by?: unknown
+  min?: unknown
+  max?: unknown
   value?: unknown
   valueEncoding?: unknown
   readonly sublevel?: unknown
@@ -25,11 +27,11 @@ export function isCarrier(operation: object): boolean {
 }
 
 /**
- * Returns the carrier of an `add` to a key of `level`. Throws `BAD_REQUEST` for an invalid `by`, or
+ * Returns the carrier of an `add` to a key of `level`. Throws `BAD_REQUEST` for invalid numbers, or
  * if the value encoding cannot read a counter. `ofBatch` holds the options of the batch.
  */
 export function carrierOf<Add extends Operation>(level: Encodings, add: Add, ofBatch?: Operation): Add {
-  checkIncrement(add.by)
+  checkAddition(add)
   checkCounterEncoding(level.valueEncoding(add.valueEncoding ?? ofBatch?.valueEncoding))
   return makeCarrier({ [IS_CARRIER]: true, type: 'put', value: '', valueEncoding: 'utf8', ...add })
 }

@@ -39,7 +39,7 @@ it.each(['utf8', 'json', 'buffer', 'view', own('bigint', (bytes) => BigInt(Strin
   },
 )
 
-it.each(['min', 'max', 'floor', 'maxValue'])('every form of add refuses the option %s', async (name) => {
+it.each(['minimum', 'Max', 'floor', 'maxValue'])('every form of add refuses the option %s', async (name) => {
   const { db, store } = fakeDatabase()
   const limit: object = { [name]: 0 }
   const add = { type: 'add', key: 'n', by: -1 } as const

@@ -6,6 +6,7 @@ import { splitKeyspace } from '@cordillera/ranges'
 const ENTRY_ERRORS: readonly ErrorCode[] = [
   'VERSION_MISMATCH',
   'NOT_AN_INTEGER',
+  'OUT_OF_BOUNDS',
   'KEY_NOT_FOUND',
   'VALUE_TOO_LARGE',
   'STATE_DAMAGED',

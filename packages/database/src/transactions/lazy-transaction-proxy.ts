@@ -1,12 +1,12 @@
 import { isPromise, type Key } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
-import type { TransactionView } from '@cordillera/router'
+import type { BufferedChange, TransactionView } from '@cordillera/router'
 import { AbstractSublevel } from 'abstract-level'
 import { checkCounterEncoding } from '../level/counter-encoding.js'
 import { decodeError } from '../level/decode-errors.js'
 import { decodeValue, type Encodings, keyOf, storedValueOf } from '../level/formats.js'
 import { isObserved, type Level, RESOLVE, SCOPE } from '../level/guarded-level.js'
-import { checkIncrement } from '../options/write-options.js'
+import { checkAddition } from '../options/write-options.js'
 import type { DatabaseStore } from '../store/database-store.js'
 import { namingEntry, rethrowNamingEntry } from '../store/entry-errors.js'
 import { isTraced } from '../tracing.js'
@@ -118,7 +118,7 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
     if (level === undefined || isAbsent(key)) return this.#forward('add', key, by, options)
     return this.#write(level, key, () => {
       checkCounterEncoding(level.valueEncoding())
-      return checkIncrement(by)
+      return checkAddition({ by })
     })
   }
 
@@ -190,7 +190,7 @@ export class LazyTransactionProxy<Tx extends ProxiedDatabase> {
   }
 
   /** `changeOf` returns the new value, the amount to add, or undefined to delete the key. */
-  #write(level: Level, key: unknown, changeOf: () => Uint8Array | number | undefined): Promise<void> {
+  #write(level: Level, key: unknown, changeOf: () => BufferedChange): Promise<void> {
     try {
       const change = changeOf()
       this.#buffer.write(this.#keyOf(level, key), change)

@@ -20,6 +20,7 @@ const ONE_CALLS_FAULT: readonly ErrorCode[] = [
   'PERMISSION_DENIED',
   'BAD_REQUEST',
   'NOT_AN_INTEGER',
+  'OUT_OF_BOUNDS',
   'UPGRADE_PENDING',
 ]
 
@@ -111,6 +112,11 @@ export class KeyUpdateQueues {
       noteProgress()
       for (const call of calls) settle(call, round.outcomes.get(call.update), version)
     } catch (error) {
+      // Across ranges, a hook's addition can fail before the condition that it was computed under.
+      if (!needsTransaction && hasCode(error, 'OUT_OF_BOUNDS')) {
+        queue.losses = LOSSES_MAX
+        return
+      }
       const isToBlame = judge(queue, round, calls, error, (call) => startOf(call) <= sinceMs)
       for (const call of calls) if (isToBlame(call) && !call.update.cancellation?.isAborted) fail(call, error)
     } finally {

@@ -171,7 +171,7 @@ export class ReadModifyWriteRound {
       (mutation): WriteOperation => ({
         key: mutation.key,
         value: mutation.kind === 'put' ? mutation.value : undefined,
-        by: mutation.kind === 'add' ? mutation.by : undefined,
+        ...(mutation.kind === 'add' && { by: mutation.by, min: mutation.min, max: mutation.max }),
         ttlMs: mutation.kind === 'add' ? mutation.ttlMs : mutation.guard?.ttlMs,
         expiresAt: mutation.guard?.expiresAt,
         ifVersion: mutation.key === key ? ifVersion : undefined,

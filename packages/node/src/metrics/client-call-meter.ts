@@ -42,6 +42,7 @@ const FINAL_OUTCOMES: Record<ReturnType<typeof outcomeKind>, ErrorCode | undefin
   unreadable: 'STATE_DAMAGED',
   'too-late': 'LOCK_LOST',
   'not-an-integer': 'NOT_AN_INTEGER',
+  'out-of-bounds': 'OUT_OF_BOUNDS',
   'too-large': 'VALUE_TOO_LARGE',
 }
 

@@ -4,14 +4,15 @@ import {
   counterOutcome,
   mismatchOutcome,
   OUTCOME_NOT_AN_INTEGER,
+  OUTCOME_OUT_OF_BOUNDS,
   OUTCOME_TOO_LARGE,
   type OutcomeCode,
 } from '../commands/outcome.js'
 import type { ModifyStep } from '../commands/transaction-command.js'
 import type { WriteGuard } from '../commands/write-guard.js'
-import { encodeCounter, parseCounter } from '../data/counter.js'
+import { encodeCounter, sumOf } from '../data/counter.js'
 import { expiryOf } from '../data/expiry.js'
-import { isCounter, MODIFIED_BYTES_MAX } from '../limits.js'
+import { MODIFIED_BYTES_MAX } from '../limits.js'
 import { failedGuard, liveValueOf, type TransactionApplyView, UNREADABLE } from './apply-transaction.js'
 
 /** Turns an `add` or a `touch` into an ordinary write at the command's `version`. */
@@ -25,15 +26,16 @@ export function applyModify(
     const failure = failedGuard(guard ?? {}, old?.version ?? 0, () => view.absentSince(key))
     if (failure !== undefined) return failure
   }
-  const value = old?.value !== undefined && old.value.length <= MODIFIED_BYTES_MAX ? old.value : undefined
   if (step.step === 'touch') {
+    const value = old?.value !== undefined && old.value.length <= MODIFIED_BYTES_MAX ? old.value : undefined
     if (old === undefined) return mismatchOutcome(0)
     if (value === undefined) return OUTCOME_TOO_LARGE
     view.write(new TtlRenewalWrite(key, version, value, 0, value.length, expiryOf(version, step.ttlMs)))
     return version
   }
-  const sum = (old === undefined ? 0 : parseCounter(value)) + step.by
-  if (!isCounter(sum)) return OUTCOME_NOT_AN_INTEGER
+  const sum = sumOf(old, step)
+  if (sum === 'not-an-integer') return OUTCOME_NOT_AN_INTEGER
+  if (sum === 'out-of-bounds') return OUTCOME_OUT_OF_BOUNDS
   const text = encodeCounter(sum)
   view.write(MvccWrite.of(key, version, text, old === undefined ? step.ttlMs : undefined, old?.expiresAt))
   return counterOutcome(sum)

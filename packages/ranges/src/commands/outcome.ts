@@ -1,4 +1,4 @@
-import { assert, type ByteReader, type ByteWriter, type Version } from '@cordillera/base'
+import { assert, type Version } from '@cordillera/base'
 import { COUNTER_BOUND } from '../limits.js'
 
 /**
@@ -24,6 +24,7 @@ const FAILURES = [
   'too-late',
   'not-an-integer',
   'too-large',
+  'out-of-bounds',
 ] as const
 
 function codeOf(failure: (typeof FAILURES)[number]): OutcomeCode {
@@ -51,16 +52,19 @@ export const OUTCOME_UNREADABLE = codeOf('unreadable')
 export const OUTCOME_RESERVED = codeOf('reserved')
 /** The command's version was not below the `before` of its guard. */
 export const OUTCOME_TOO_LATE = codeOf('too-late')
-/** An `add` found a value that is not a counter, or its sum is out of bounds. */
+/** An `add` found a value that is not a counter, or its sum is none. */
 export const OUTCOME_NOT_AN_INTEGER = codeOf('not-an-integer')
 /** A `touch` found a value above `MODIFIED_BYTES_MAX`. */
 export const OUTCOME_TOO_LARGE = codeOf('too-large')
+/** The sum of an `add` is below its `min` or above its `max`. */
+export const OUTCOME_OUT_OF_BOUNDS = codeOf('out-of-bounds')
 
 export function outcomeKind(outcome: OutcomeCode) {
   if (outcome > 0) return 'written'
   const failure = outcome < MISMATCH_AT ? FAILURES[outcome - Number.MIN_SAFE_INTEGER] : undefined
   if (failure !== undefined) return failure === 'reserved' ? 'locked' : failure
   if (positionOfNotAnInteger(outcome) !== undefined) return 'not-an-integer'
+  if (positionOfOutOfBounds(outcome) !== undefined) return 'out-of-bounds'
   return expiryOfOutcome(outcome) === undefined ? 'mismatch' : 'expiring'
 }
 
@@ -78,15 +82,7 @@ export function counterOf(outcome: OutcomeCode): number {
   return outcome - COUNTER_BOUND
 }
 
-export function writeOutcome(writer: ByteWriter, outcome: OutcomeCode): void {
-  writer.u8(outcome < 0 ? 1 : 0).varint(Math.abs(outcome))
-}
-
-export function readOutcome(reader: ByteReader): OutcomeCode {
-  const isNegative = reader.u8() === 1
-  const magnitude = reader.varint()
-  return isNegative ? 0 - magnitude : magnitude
-}
+export { readSigned as readOutcome, writeSigned as writeOutcome } from '../codec.js'
 
 /** Leaves room for the failures of later releases, because stored outcomes fix this number. */
 const MISMATCH_AT = Number.MIN_SAFE_INTEGER + 256
@@ -121,9 +117,23 @@ const EXPIRING = NOT_AN_INTEGER_AT + POSITIONS_MAX
 /** About the year 2112, where timestamps end. A later expiry is never reached. */
 export const EXPIRY_REACHABLE_MAX: Version = 2 ** 52 - 2 ** 25
 
-// From the lowest number up, the negative outcomes are failures, positions, expiries and versions.
+const OUT_OF_BOUNDS_AT = EXPIRING + EXPIRY_REACHABLE_MAX
+
+/** Like {@link OUTCOME_OUT_OF_BOUNDS}, for a step's mutation at this position. */
+export function outOfBoundsAtOutcome(position: number): OutcomeCode {
+  return OUT_OF_BOUNDS_AT + position
+}
+
+/** Returns undefined unless the outcome is an {@link outOfBoundsAtOutcome}. */
+export function positionOfOutOfBounds(outcome: OutcomeCode): number | undefined {
+  const position = outcome - OUT_OF_BOUNDS_AT
+  return position >= 0 && position < POSITIONS_MAX ? position : undefined
+}
+
+// From the lowest number up, the negative outcomes are failures, positions, expiries, the positions
+// of bounds, and versions.
 assert(Number.MIN_SAFE_INTEGER + FAILURES.length <= MISMATCH_AT, 'the codes of failures stay below the positions')
-assert(EXPIRING + EXPIRY_REACHABLE_MAX <= mismatchOutcome(EXPIRY_REACHABLE_MAX), 'the expiries stay below the versions')
+assert(OUT_OF_BOUNDS_AT + POSITIONS_MAX <= mismatchOutcome(EXPIRY_REACHABLE_MAX), 'all others stay below the versions')
 
 /**
  * A condition of a lock step holds only until this expiry. The coordinator must repeat the step

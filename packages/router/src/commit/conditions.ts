@@ -1,5 +1,6 @@
-import { CordilleraError, ignoreCoded, type Key, keyAfter, type Version } from '@cordillera/base'
+import { CordilleraError, hasCode, ignoreCoded, type Key, keyAfter, type Version } from '@cordillera/base'
 import { firstRefusing, type Mutation, type ScanPlan, type ScanResult } from '@cordillera/ranges'
+import { isFailedAddition } from './failed-additions.js'
 
 export type ScanFunction = (plan: ScanPlan) => Promise<ScanResult>
 
@@ -33,7 +34,7 @@ export async function checkAtSnapshot(checks: readonly Mutation[], scan: ScanFun
   return at
 }
 
-/** Adds the key to the VERSION_MISMATCH or NOT_AN_INTEGER of a step with these mutations. */
+/** Adds the key to the failed condition or addition of a step with these mutations. */
 export function blameKey(error: CordilleraError, mutations: readonly Mutation[]): CordilleraError {
   if (!isAboutKey(error)) return error
   const { version, position } = error.details as { version?: Version; position?: number }
@@ -45,7 +46,7 @@ export function blameKey(error: CordilleraError, mutations: readonly Mutation[])
 
 /** True if what one key holds has failed a batch. */
 export function isAboutKey(error: unknown): error is CordilleraError {
-  return error instanceof CordilleraError && (error.code === 'VERSION_MISMATCH' || error.code === 'NOT_AN_INTEGER')
+  return hasCode(error, 'VERSION_MISMATCH') || isFailedAddition(error)
 }
 
 /** Completes an error that lacks its key, or a mismatch's version. Returns others unchanged. */

@@ -24,10 +24,12 @@ import {
   PREFIXED_KEY_BYTES_MAX,
   positionOfMismatch,
   positionOfNotAnInteger,
+  positionOfOutOfBounds,
   userKeyBytes,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
 import type { RangeSender, RefusedReply } from '@cordillera/rpc'
+import { failedAddition } from '../commit/failed-additions.js'
 import type { AnyBatch, BatchRoute } from './range-batch.js'
 import type { RequestOutcome } from './route-decision.js'
 
@@ -171,7 +173,9 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
     case 'too-late':
       return new CordilleraError('LOCK_LOST')
     case 'not-an-integer':
-      return notAnInteger({ position: positionOfNotAnInteger(outcome) })
+      return failedAddition(kind, { position: positionOfNotAnInteger(outcome) })
+    case 'out-of-bounds':
+      return failedAddition(kind, { position: positionOfOutOfBounds(outcome) })
     case 'too-large':
       return new CordilleraError('VALUE_TOO_LARGE', {
         detail: `only a value of up to ${MODIFIED_BYTES_MAX} bytes can be touched; put a larger one again`,
@@ -194,14 +198,6 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
     default:
       return assertNever(kind)
   }
-}
-
-/** In a batch, `where` has the position or the key of the addition. */
-export function notAnInteger(where: { position?: number | undefined; storedKey?: Key }): CordilleraError {
-  const detail =
-    'the stored value is not a decimal integer, or the sum is not between -2^52 and 2^52; nothing was written'
-  const isKnown = where.position !== undefined || where.storedKey !== undefined
-  return new CordilleraError('NOT_AN_INTEGER', { detail, ...(isKnown && { details: where }) })
 }
 
 /** The keys of a transaction step are no longer in one range. */

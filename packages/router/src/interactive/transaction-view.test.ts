@@ -97,7 +97,7 @@ it('reads like a map that is copied for each snapshot, and records all that it d
 it('counts its own puts, deletes and adds, and records each counted span as a read', async () => {
   const key = fc.constantFrom(...'abcdefgh', 'c\0')
   const span = fc.record({ start: fc.oneof(fc.constant(''), key), end: fc.option(key, { freq: 2 }) })
-  const step = fc.record({ key, change: fc.constantFrom(Buffer.from('1'), 1, undefined), span, age: fc.nat(3) })
+  const step = fc.record({ key, change: fc.constantFrom(Buffer.from('1'), { by: 1 }, undefined), span, age: fc.nat(3) })
   const matchesModel = fc.property(fc.uniqueArray(key), fc.array(step, { minLength: 1 }), async (keys, steps) => {
     const { view } = new TransactionFixture(keys)
     const within = (all: readonly Key[], span: Span) => all.filter((one) => spanContains(span, one)).length
@@ -233,18 +233,18 @@ describe('an addition', () => {
   it('reads nothing, and has no condition', () => {
     const view = viewOf()
     view.writeAll([
-      ['c', 1, { ttlMs: 7 }],
-      ['c', 2],
+      ['c', { by: 1 }, { ttlMs: 7 }],
+      ['c', { by: 2 }],
     ])
     expect(view.end()).toEqual({ at: 5, mutations: [{ kind: 'add', key: 'c', by: 3, ttlMs: 7 }], reads: [] })
   })
 
   it.each(['snapshot', 'serializable'] as const)('shows its sum, and then conflicts under %s', async (isolation) => {
     const view = viewOf(isolation)
-    view.write('c', 2, { ttlMs: 1 })
-    view.write('d', -1, { ttlMs: 1 })
+    view.write('c', { by: 2 }, { ttlMs: 1 })
+    view.write('d', { by: -1 }, { ttlMs: 1 })
     const before = view.written
-    view.write('c', 100)
+    view.write('c', { by: 100 })
     const { entries } = await view.scan({ ...ALL, limit: 10 }, before)
     expect(entries.map(({ key, value, expiresAt }) => [key, String(value), expiresAt])).toEqual([
       ['c', '42', 9_000],
@@ -258,13 +258,13 @@ describe('an addition', () => {
     const view = viewOf()
     view.writeAll([
       ['c', undefined],
-      ['c', 2],
+      ['c', { by: 2 }],
       ['d', Buffer.from('text')],
     ])
     const fails = () =>
       view.writeAll([
-        ['c', 1],
-        ['d', 1],
+        ['c', { by: 1 }],
+        ['d', { by: 1 }],
       ])
     expect(fails).toThrow(expect.objectContaining({ code: 'NOT_AN_INTEGER', details: { storedKey: 'd' } }))
     expect(view.end()!.mutations[0]).toEqual({ kind: 'put', key: 'c', value: Buffer.from('2') })

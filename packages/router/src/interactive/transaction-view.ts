@@ -10,12 +10,14 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
+  type Addition,
   addToCounter,
   COUNTER_BYTES_MAX,
   expiryOfPut,
   type Fence,
   guardedBy,
-  isCounter,
+  hasBounds,
+  joinAdditions,
   LONE_BATCH_LIMITS,
   type Mutation,
   type ReservationTicket,
@@ -27,7 +29,8 @@ import {
   type VersionedValue,
   withExpiry,
 } from '@cordillera/ranges'
-import { notAnInteger, refuseBatch } from '../dispatch/refusals.js'
+import { failedAddition, overwrittenBound } from '../commit/failed-additions.js'
+import { refuseBatch } from '../dispatch/refusals.js'
 import type { CountPlan } from '../scans/count-span.js'
 import { BufferedKeyCounter } from './buffered-key-counter.js'
 import { ReadSet, type ReadSpan } from './read-set.js'
@@ -59,8 +62,8 @@ export interface ValueExpiry {
   readonly expiresAt?: Version | undefined
 }
 
-/** A value, an amount to add to a counter, or undefined for a delete. */
-export type BufferedChange = Uint8Array | number | undefined
+/** A value, an addition to a counter, or undefined for a delete. */
+export type BufferedChange = Uint8Array | Addition | undefined
 
 /** Takes the place and the room of a sum that is not known yet. */
 const UNKNOWN_SUM = new Uint8Array(COUNTER_BYTES_MAX)
@@ -136,7 +139,7 @@ export class TransactionView {
   read(key: Key, written?: WriteBufferSnapshot, call?: ReadCall): ReadResult<ViewedValue> {
     if (!this.#buffer.has(key, written)) return this.#getStored(key, call)
     const own = this.#buffer.get(key, written)
-    return own?.by === undefined ? own : this.#readSum(key, own, call)
+    return own?.addition === undefined ? own : this.#readSum(key, own, call)
   }
 
   /** After a full page, `more` may be true although the transaction has deleted all other keys. */
@@ -144,7 +147,7 @@ export class TransactionView {
     const page = await this.#buffer.scan(plan, written, (part) => this.#read(part, call))
     if (!this.#hasAdded) return page
     const withSum = async (entry: ScanEntry & ViewedValue): Promise<ScanEntry> => {
-      if (entry.by === undefined) return entry
+      if (entry.addition === undefined) return entry
       const sum = await this.#readSum(entry.key, entry, call)
       return { ...sum, key: entry.key, value: plan.values ? sum.value : entry.value }
     }
@@ -166,7 +169,7 @@ export class TransactionView {
   }
 
   /**
-   * Buffers all writes, or none if it throws BATCH_TOO_LARGE or NOT_AN_INTEGER. It copies the
+   * Buffers all writes, or none if the batch is too large or an addition fails. It copies the
    * values, because a view would keep its whole buffer alive until the commit.
    */
   writeAll(writes: readonly (readonly [key: Key, change: BufferedChange, lifetime?: ValueExpiry | undefined])[]): void {
@@ -179,10 +182,14 @@ export class TransactionView {
   /** `earlier` is a write of the key that the buffer does not have yet. */
   #resolve(key: Key, change: BufferedChange, lifetime = NO_EXPIRY, earlier?: ResolvedWrite): ResolvedWrite {
     if (this.#hasEnded) throw badRequest('the transaction has already ended; this write was not applied')
-    if (typeof change !== 'number') return { key, written: change && this.#valueOf(change, lifetime) }
+    if (change === undefined || !('by' in change)) {
+      const replaced = this.#hasAdded ? (earlier ? earlier.written : this.#buffer.get(key))?.addition : undefined
+      if (replaced !== undefined && hasBounds(replaced)) throw overwrittenBound()
+      return { key, written: change && this.#valueOf(change, lifetime) }
+    }
     this.#hasAdded = true
     if (earlier === undefined && !this.#buffer.has(key))
-      return { key, written: { ...this.#valueOf(UNKNOWN_SUM, lifetime), by: change } }
+      return { key, written: { ...this.#valueOf(UNKNOWN_SUM, lifetime), addition: change } }
     return { key, written: this.#addTo(earlier ? earlier.written : this.#buffer.get(key), key, change, lifetime) }
   }
 
@@ -201,7 +208,7 @@ export class TransactionView {
     const mayPin = operations <= UNCOPIED_VALUES_MAX
     for (const { key, written } of writes) {
       const mustCopy =
-        written !== undefined && written.by === undefined && !(mayPin && requestSlab.holds(written.value))
+        written !== undefined && written.addition === undefined && !(mayPin && requestSlab.holds(written.value))
       this.#buffer.set(key, mustCopy ? { ...written, value: this.#copyOf(key, written.value) } : written)
     }
     this.#bytes = bytes
@@ -216,10 +223,11 @@ export class TransactionView {
     const mutations: Mutation[] = []
     for (const [key, { value: written }] of this.#buffer.writes) {
       if (written === undefined) mutations.push({ kind: 'delete', key })
-      else if (written.by !== undefined) {
+      else if (written.addition !== undefined) {
         // The function may have acted on what it read, so at any isolation the first committer wins.
         const guard = this.#reads.has(key) ? { notAfter: this.at } : undefined
-        mutations.push({ kind: 'add', key, by: written.by, ttlMs: written.ttlMs, guard })
+        const { by, min, max } = written.addition
+        mutations.push({ kind: 'add', key, by, ttlMs: written.ttlMs, min, max, guard })
       } else if (written.expiresAt === undefined) mutations.push({ kind: 'put', key, value: written.value })
       else mutations.push({ kind: 'put', key, value: written.value, ...guardedBy(lifetimeOf(written)) })
     }
@@ -241,18 +249,19 @@ export class TransactionView {
   }
 
   /** The time to live counts only if the addition creates the key. */
-  #addTo(earlier: ViewedValue | undefined, key: Key, by: number, lifetime: ValueExpiry): ViewedValue {
-    if (earlier?.by === undefined) {
-      const value = sumOf(key, earlier, by)
+  #addTo(earlier: ViewedValue | undefined, key: Key, later: Addition, lifetime: ValueExpiry): ViewedValue {
+    if (earlier?.addition === undefined) {
+      const value = sumOf(key, earlier, later)
       return earlier === undefined ? this.#valueOf(value, lifetime) : { ...earlier, value }
     }
-    if (!isCounter(earlier.by + by)) throw notAnInteger({ storedKey: key })
-    return { ...earlier, by: earlier.by + by }
+    const addition = joinAdditions(earlier.addition, later)
+    if (addition === undefined) throw failedAddition('not-an-integer', { storedKey: key })
+    return { ...earlier, addition }
   }
 
-  async #readSum(key: Key, { by, ttlMs }: ViewedValue, call: ReadCall | undefined): Promise<ViewedValue> {
+  async #readSum(key: Key, { addition, ttlMs }: ViewedValue, call: ReadCall | undefined): Promise<ViewedValue> {
     const stored = await this.#getStored(key, call)
-    return this.#valueOf(sumOf(key, stored, by!), stored ?? { ttlMs })
+    return this.#valueOf(sumOf(key, stored, addition!), stored ?? { ttlMs })
   }
 
   #getStored(key: Key, call: ReadCall | undefined): ReadResult<VersionedValue> {
@@ -272,9 +281,9 @@ export class TransactionView {
   }
 }
 
-function sumOf(key: Key, old: VersionedValue | undefined, by: number): Uint8Array {
-  const sum = addToCounter(old, by)
-  if (sum === undefined) throw notAnInteger({ storedKey: key })
+function sumOf(key: Key, old: VersionedValue | undefined, addition: Addition): Uint8Array {
+  const sum = addToCounter(old, addition)
+  if (typeof sum === 'string') throw failedAddition(sum, { storedKey: key })
   return sum
 }
 

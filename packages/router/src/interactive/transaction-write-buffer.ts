@@ -1,5 +1,5 @@
 import { type Key, keyAfter } from '@cordillera/base'
-import type { ScanBounds, ScanEntry, ScanPage, Span, VersionedValue } from '@cordillera/ranges'
+import type { Addition, ScanBounds, ScanEntry, ScanPage, Span, VersionedValue } from '@cordillera/ranges'
 import { SortedMap } from './sorted-map.js'
 import { SpanSet } from './span-set.js'
 
@@ -7,8 +7,8 @@ import { SpanSet } from './span-set.js'
 export interface ViewedValue extends VersionedValue {
   /** Only for the transaction's own write. It counts from the commit, so `expiresAt` is an estimate. */
   readonly ttlMs?: number
-  /** Set while the write only adds this to the stored counter. The `value` then stands for the sum. */
-  readonly by?: number
+  /** Set while the write only adds to the stored counter. The `value` then stands for the sum. */
+  readonly addition?: Addition
 }
 
 /** A transaction's writes at one moment. Only its `TransactionWriteBuffer` can read it. */

@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { ExpiresAtSchema, IncrementSchema, StrictObject, TtlSchema } from '@cordillera/api'
+import { ExpiresAtSchema, IncrementSchema, MaxSumSchema, MinSumSchema, StrictObject, TtlSchema } from '@cordillera/api'
 import { asBuffer, badRequest, CordilleraError } from '@cordillera/base'
 import { BATCH_LIMITS, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
@@ -51,6 +51,8 @@ const BatchOp = Type.Union([
     op: Type.Literal('add'),
     key: Type.String(),
     by: IncrementSchema,
+    min: Type.Optional(MinSumSchema),
+    max: Type.Optional(MaxSumSchema),
     ifVersion: IfVersion,
     ttlMs: Type.Optional({ ...TtlSchema, description: 'The time to live of a counter that this operation creates.' }),
     encoding: OpEncoding,

@@ -129,6 +129,11 @@ describe('a batch', () => {
     expect(held()).toEqual(before)
   })
 
+  it('names the add whose sum is beyond its bound', async () => {
+    const refused = await send({ ops: [add('a', 1, { max: 1 }), add('b', -1, { min: 0 }), put('c', '')] })
+    expect(refused.json()).toMatchObject({ status: 409, code: 'OUT_OF_BOUNDS', counter: { index: 1, key: 'b' } })
+  })
+
   it('names the operation with the condition, and not a later add of its key', async () => {
     const refused = await send({ ops: [put('a', '1', { ifVersion: 9 }), add('a', 1)] })
     expect(refused.json()).toMatchObject({ status: 412, mismatch: { index: 0, key: 'a', version: 0 } })
@@ -144,6 +149,7 @@ describe('a batch', () => {
     ['a negative version', { ops: [put('a', '1', { ifVersion: -1 })] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
     ['an add without an amount', { ops: [add('a', undefined)] }, 400, 'BAD_REQUEST', 'by is missing'],
     ['an amount in a string', { ops: [add('a', '1')] }, 400, 'BAD_REQUEST', 'by must be an integer'],
+    ['bounds that no sum fits', { ops: [add('a', 1, { min: 2, max: 1 })] }, 400, 'BAD_REQUEST', 'above "max"'],
     ['a fraction', { ops: [add('a', 0.5)] }, 400, 'BAD_REQUEST', 'by must be an integer'],
     ['too large an amount', { ops: [add('a', -(2 ** 52))] }, 400, 'BAD_REQUEST', 'from -4503599627370495 to'],
     ['an add with expiresAt', { ops: [add('a', 1, { expiresAt: 2e12 })] }, 400, 'BAD_REQUEST', '"expiresAt"'],

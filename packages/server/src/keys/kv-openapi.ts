@@ -4,6 +4,8 @@ import {
   ExpiresAtSchema,
   HashedSchema,
   IncrementSchema,
+  MaxSumSchema,
+  MinSumSchema,
   TimeoutSchema,
   TtlSchema,
   WhileSchema,
@@ -38,7 +40,16 @@ export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object):
       ]),
       requestBody: { required: true, content: { '*/*': {} }, description: 'The value as raw bytes. It may be empty.' },
     },
-    post: modify(refusals(...WRITE_ERRORS, 'NOT_AN_INTEGER', 'KEY_NOT_FOUND', 'VALUE_TOO_LARGE')),
+    post: modify(
+      refusals(
+        ...WRITE_ERRORS,
+        'NOT_AN_INTEGER',
+        'OUT_OF_BOUNDS',
+        'KEY_NOT_FOUND',
+        'VALUE_TOO_LARGE',
+        'UPGRADE_PENDING',
+      ),
+    ),
     delete: write('deleteKey', 'Delete a key, whether it exists or not', refusals(...WRITE_ERRORS)),
   }
 }
@@ -73,6 +84,8 @@ function read(operationId: string, summary: string, refusals: object): object {
 function modify(refusals: object): object {
   const operation = write('modifyKey', 'Add to a counter, or renew a time to live', refusals, [
     parameter('query', 'add', 'Add this number to the counter. An absent key counts as 0.', IncrementSchema),
+    parameter('query', 'min', 'With `add`: the lowest sum that it may leave.', MinSumSchema),
+    parameter('query', 'max', 'With `add`: the highest sum that it may leave.', MaxSumSchema),
     parameter('query', 'ttlMs', 'With `add`: the time to live of a counter that this call creates.', TtlSchema),
     parameter('query', 'touch', 'Instead of `add`: the new time to live of a value of up to 4 KiB.', TtlSchema),
   ])

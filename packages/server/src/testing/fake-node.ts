@@ -233,8 +233,11 @@ export class FakeNode implements ServedNode {
       if (mutation.kind === 'put') written.set(key, { version, value: mutation.value })
       else if (mutation.kind === 'delete') written.set(key, undefined)
       else if (mutation.kind === 'add') {
-        const value = addToCounter((written.has(key) ? written : this.data).get(key), mutation.by)
-        if (value === undefined) return new CordilleraError('NOT_AN_INTEGER', { details: { storedKey: key } })
+        const value = addToCounter((written.has(key) ? written : this.data).get(key), mutation)
+        if (typeof value === 'string')
+          return new CordilleraError(value === 'out-of-bounds' ? 'OUT_OF_BOUNDS' : 'NOT_AN_INTEGER', {
+            details: { storedKey: key },
+          })
         written.set(key, { version, value })
       }
     }

@@ -119,7 +119,7 @@ describe.for(Object.keys(LAYOUTS) as (keyof typeof LAYOUTS)[])('with %s', (layou
       attempts++
       if ((await view.get(`${events}/${id}`)) !== undefined) return
       view.write(`${events}/${id}`, Buffer.from('event'))
-      for (const key of countersOf(id)) view.write(key, 1)
+      for (const key of countersOf(id)) view.write(key, { by: 1 })
     })
     expect(attempts).toBe(1)
   }
@@ -151,7 +151,7 @@ it('a transaction that reads one of its two counters does not deadlock with batc
       else
         await transact(gateway, async (view) => {
           await view.get(keys[1]!)
-          for (const key of keys) view.write(key, 1)
+          for (const key of keys) view.write(key, { by: 1 })
         })
       tookMs.push(clock.now() - startMs)
     }

@@ -77,6 +77,29 @@ describe.for([
     }
   })
 
+  it.for([{ min: 0 }, { max: -2 }])('fails as a whole beyond %o, and so does its repeat', async (bound) => {
+    const batch = [storeIfNew(event), add(LEFT), { ...add(other, -1), ...bound }]
+    // Only the first value is refused on its own.
+    for (const value of ['0', 'min' in bound ? '1' : '-1']) {
+      await write([store(other, value)])
+      const error = { code: 'OUT_OF_BOUNDS', details: { storedKey: other } }
+      await expect(write(batch, IDEMPOTENCY)).rejects.toMatchObject(error)
+      expect(await valuesOf(event, LEFT, other)).toEqual([null, null, value])
+    }
+    await write(batch)
+    expect(await valuesOf(event, LEFT, other)).toEqual(['event', '1', 'min' in bound ? '0' : '-2'])
+  })
+
+  it('sells exactly the stock to concurrent buyers', async () => {
+    await write([store(other, '7')])
+    const order = (i: number) => [storeIfNew(event + i), add(LEFT), { ...add(other, -1), min: 0 }]
+    const calls = Array.from({ length: 12 }, (_, i) =>
+      cluster.nodes()[i % 3]!.router.transactions.write(order(i), deadlineMs()),
+    )
+    const codes = (await settle(Promise.allSettled(calls))).flatMap((one) => ('reason' in one ? one.reason.code : []))
+    expect([codes, await valuesOf(LEFT, other)]).toEqual([Array(5).fill('OUT_OF_BOUNDS'), ['7', '0']])
+  })
+
   it('keeps the expiry of a counter until it has passed', async () => {
     const batch = [store(event, 'event'), add(LEFT), add(other, 1, 500)]
     const first = await write(batch)
@@ -122,16 +145,28 @@ it.for([[['lock']], [['lock', 'commit']]])('a counter rises once if the answers 
 describe.for(['snapshot', 'serializable'] as const)('a %s transaction', (isolation) => {
   it('runs again if a counter that it has read changes', async () => {
     const act = async (view: TransactionView, attempt: number): Promise<void> => {
-      view.write(LEFT, 1)
+      view.write(LEFT, { by: 1 })
       await view.get(LEFT)
       if (attempt === 1) await put(node, LEFT, '10', deadlineMs(), {})
     }
     expect([await settle(transact(isolation, act)), await valuesOf(LEFT)]).toEqual([2, ['11']])
   })
 
+  it('checks a bound at its commit, and does not run again', async () => {
+    await write([store(LEFT, '1')])
+    let attempts = 0
+    const act = async (view: TransactionView): Promise<void> => {
+      view.write(LEFT, { by: -1, min: 0 })
+      view.write(RIGHT, Buffer.from('order'))
+      if (++attempts === 1) await put(node, LEFT, '0', deadlineMs(), {})
+    }
+    await expect(settle(transact(isolation, act))).rejects.toMatchObject({ code: 'OUT_OF_BOUNDS' })
+    expect([attempts, await valuesOf(LEFT, RIGHT)]).toEqual([1, ['0', null]])
+  })
+
   it('runs once if it only adds, whatever other writers do', async () => {
     const act = async (view: TransactionView, attempt: number): Promise<void> => {
-      view.write(LEFT, 1)
+      view.write(LEFT, { by: 1 })
       if (attempt === 1) await put(node, `${LEFT}pause`, '', deadlineMs(), {})
     }
     await write([add(LEFT)])
@@ -145,9 +180,19 @@ describe.for(['snapshot', 'serializable'] as const)('a %s transaction', (isolati
     await settle(cluster.nodes()[1]!.router.reserver.reserve(plan))
     const act = async (view: TransactionView): Promise<void> => {
       await view.get(`${LEFT}read`)
-      view.write(`${LEFT}read`, 1)
-      view.write(LEFT, 1)
+      view.write(`${LEFT}read`, { by: 1 })
+      view.write(LEFT, { by: 1 })
     }
     expect([await settle(transact(isolation, act)), await valuesOf(LEFT)]).toEqual([1, ['1']])
   })
+})
+
+it('a transaction whose amount came from a stale read runs again, instead of failing at its bound', async () => {
+  await write([store(LEFT, '5'), store(RIGHT, '5')])
+  const act = async (view: TransactionView, attempt: number): Promise<void> => {
+    const wanted = Number(String((await view.get(RIGHT))!.value))
+    view.write(LEFT, { by: -wanted, min: 0 })
+    if (attempt === 1) await node.router.transactions.write([store(LEFT, '2'), store(RIGHT, '2')], deadlineMs())
+  }
+  expect([await settle(transact('serializable', act)), await valuesOf(LEFT)]).toEqual([2, ['0']])
 })

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { promised, type Release, silentLogger, sleep } from '@cordillera/base'
+import { Protocol, promised, type Release, silentLogger, sleep } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import { keyspacePrefix, WRITE_SINCE } from '@cordillera/ranges'
 import {
@@ -255,6 +255,24 @@ test('a batch may add only once an upgrade from the first release is finalized',
   await command('finalize')
   for (const asked of [machine(2).node!, client]) await add(asked)
   expect(await get(old)).toBe('4')
+})
+
+test('an add may have a bound only once an upgrade from protocol 2 is finalized', async () => {
+  const second = { name: '0.2.0', newest: Protocol.addInBatches }
+  await bootstrap({ oldRelease: second })
+  const client = await connect('new', THIS_RELEASE)
+  const deadlineMs = () => cluster.clock.now() + 9_000
+  const adds = [
+    () => client.router.transactions.write([{ kind: 'add', key: KEY, by: 2, min: 0 }], deadlineMs()),
+    () => promised((done) => client.router.modify(KEY, { step: 'add', by: 2, max: 4 }, deadlineMs(), done)),
+  ]
+  for (const number of [1, 2, 3]) {
+    await restart(THIS_RELEASE, number)
+    for (const add of adds) await expect(settle(add())).rejects.toMatchObject({ code: 'UPGRADE_PENDING' })
+  }
+  await command('finalize')
+  for (const add of adds) await settle(add())
+  expect(await get(client)).toBe('4')
 })
 
 test('a node that has just joined reports no pending upgrade', async () => {

@@ -13,3 +13,8 @@ export const WINDOWS: readonly Key[] = TENANTS.map((tenant) => `${tenant}window`
 export const NO_COUNTER: Key = `${TENANTS[1]}word`
 /** Splits at these keys part tenants, events and counters in every way. */
 export const COUNTER_SPLIT_KEYS: readonly Key[] = [...TENANTS.slice(1), ...TOTALS, ...WINDOWS]
+
+/** The keyspace of the counters with bounds. */
+export const STOCKED = keyspacePrefix('stocked')
+/** Each counter is followed by the receipts of some transfers. */
+export const STOCKS: readonly Key[] = ['a', 'b', 'c', 'd'].map((name) => STOCKED + name)

@@ -85,7 +85,7 @@ export class CounterWorkload extends WatchingWorkload {
     await put(node, NO_COUNTER, 'word', this.cluster.clock.now() + PREPARE_MS, {})
     for (const key of sample(this.random, COUNTER_SPLIT_KEYS, this.#options.splits)) {
       const rightId = await node.operations.rangeIds.allocate()
-      const { rangeId, epoch } = this.#rangeOf(key)!
+      const { rangeId, epoch } = this.rangeOf(key)!
       await node.operations.splitter.split({ rangeId, version: epoch.version, key, rightId }, PREPARE_MS)
     }
   }
@@ -230,7 +230,7 @@ export class CounterWorkload extends WatchingWorkload {
       if (++attempts > 1 && event === undefined) this.violations.push(`counters: call ${id} only adds, but ran again`)
       if (isIfNew && (await view.get(event!)) !== undefined) throw new CordilleraError('VERSION_MISMATCH')
       if (event !== undefined) view.write(event, Buffer.from(`${id}`))
-      for (const [key, by] of additions) view.write(key, by, this.#lifetimeOf(key))
+      for (const [key, by] of additions) view.write(key, { by }, this.#lifetimeOf(key))
       if (readKey === undefined) return
       const value = numberIn((await view.get(readKey))!.value) - amountsOf(additions).get(readKey)!
       call.read = { key: readKey, at: view.at }
@@ -305,23 +305,15 @@ export class CounterWorkload extends WatchingWorkload {
 
   /** Returns a function that counts what has happened to the key's range since this call. */
   #observeRange(key: Key): () => void {
-    const before = this.#rangeOf(key)
+    const before = this.rangeOf(key)
     return () => {
-      const after = this.#rangeOf(key)
+      const after = this.rangeOf(key)
       if (before === undefined || after === undefined) return
       if (after.epoch.version > before.epoch.version) {
         const hasShrunk = after.start > before.start || (after.end !== null && spanContains(before, after.end))
         this.counts[hasShrunk ? 'splits' : 'merges']++
       } else if (after.rangeId === before.rangeId && after.term > before.term) this.counts.elections++
     }
-  }
-
-  /** The newest descriptor that any machine has for the key, with its replica's term. */
-  #rangeOf(key: Key) {
-    return this.cluster.machines
-      .flatMap(({ replicas }) => replicas.filter(({ descriptor }) => spanContains(descriptor, key)))
-      .map(({ descriptor, core }) => ({ ...descriptor, term: core.term }))
-      .sort((a, b) => b.epoch.version - a.epoch.version || b.term - a.term)[0]
   }
 
   #ttlMsOf(key: Key): number | undefined {

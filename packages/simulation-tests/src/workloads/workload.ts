@@ -1,5 +1,6 @@
-import { CordilleraError, type Random, sleep } from '@cordillera/base'
+import { CordilleraError, type Key, type Random, sleep } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
+import { spanContains } from '@cordillera/ranges'
 import { oneOf, type SimulatedNode } from '@cordillera/simulator'
 import type { SimulatedCluster } from '../simulated-cluster.js'
 
@@ -106,6 +107,14 @@ export abstract class Workload {
     }
     poll()
     return end
+  }
+
+  /** The newest descriptor that any machine has for the key, with its replica's term. */
+  protected rangeOf(key: Key) {
+    return this.cluster.machines
+      .flatMap(({ replicas }) => replicas.filter(({ descriptor }) => spanContains(descriptor, key)))
+      .map(({ descriptor, core }) => ({ ...descriptor, term: core.term }))
+      .sort((a, b) => b.epoch.version - a.epoch.version || b.term - a.term)[0]
   }
 
   protected sleep(ms: number): Promise<void> {

@@ -66,9 +66,22 @@ export function queryOf(parameters: Query): string {
 /** A URL normalizes "." and ".." even if they are escaped, so these keys are sent as hex. */
 export function keyTarget(
   text: string,
-  { encoding: named, tuple, keyspace, hashed, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }: Query,
+  {
+    encoding: named,
+    tuple,
+    keyspace,
+    hashed,
+    ttlMs,
+    expiresAt,
+    maxStalenessMs,
+    add,
+    min,
+    max,
+    touch,
+    while: until,
+  }: Query,
 ): string {
-  const options = { keyspace, hashed, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }
+  const options = { keyspace, hashed, ttlMs, expiresAt, maxStalenessMs, add, min, max, touch, while: until }
   const { keys, encoding } = keysForApi([text], { encoding: named, tuple })
   const key = keys[0]!
   if (encoding === undefined && (key === '.' || key === '..')) {

@@ -72,6 +72,9 @@ it('a renewal over HTTP keeps the first time to live, and until fences reads and
   ]
   for (const answer of await Promise.all(refused)) expect(answer).toMatchObject({ status: 412, code: 'LOCK_LOST' })
   expect(await cli(`kv add n -5 --while ${renewed.until}`)).toMatchObject({ status: 0, out: '-3\n' })
+  expect(await cli('kv add n -1 --min -3')).toMatchObject({ status: 1, err: expect.stringContaining('"min"') })
+  expect(await http('POST', '/v1/kv/n?add=4&max=0')).toMatchObject({ status: 409, code: 'OUT_OF_BOUNDS' })
+  expect(await cli('kv add n 3 --min -3 --max 0')).toMatchObject({ status: 0, out: '0\n' })
   expect(await cli('kv touch n --ttl-ms 60000')).toMatchObject({ status: 0, out: expect.stringMatching(/^version/) })
   expect((await cli('lock ls')).out).toMatch(RegExp(`\na +one +${first.token} +0\n`))
   expect((await cli('lock show a')).out).toMatch(/\none +holds .* moved\n/)
