@@ -33,6 +33,18 @@ test('the cache reads once for each change of another process', async () => {
   expect(await linesOf('cache')).toEqual(['tea costs 3.00; database reads: 1', 'tea costs 3.50; database reads: 2'])
 })
 
+test('the shop loses no goods, index keys or messages when a worker is killed', async () => {
+  const lines = await linesOf('shop')
+  const [, sold, left] = /^tea: (\d+) sold, (\d+) left$/.exec(lines[2]!) ?? []
+  expect(Number(sold) + Number(left), lines[2]).toBe(100)
+  expect(lines.toSpliced(2, 1)).toEqual([
+    'orders to index: 60',
+    'worker a ended with SIGKILL',
+    'index: { missing: [], stale: [] }',
+    'lost messages: 0',
+  ])
+})
+
 test('the Express app grows into a cluster, and survives its first process', { tags: 'nightly' }, async () => {
   const shown = ['3000', '3001', '3002', '7070', '7071', '7072', '7100', '7101', '7102']
   const free = await freePorts(shown.length)
