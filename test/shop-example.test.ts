@@ -1,4 +1,4 @@
-/** Stages the races that the shop's recipes must survive. `examples.test.ts` runs it with a kill. */
+/** Stages the races that the shop must survive. `examples.test.ts` runs it with a kill. */
 import { open } from 'cordillera'
 import { describe, expect, test, vi } from 'vitest'
 import { closedAfterTest, scratchDirectory } from './support/scratch.js'
@@ -61,7 +61,7 @@ describe.each<[string, Key[]]>([
     expect(await db.keys({ prefix: ['due'] }).all()).toEqual([['due', 3, 'o3']])
   })
 
-  test('delivers a message that commits behind the place where its consumer is reading', async () => {
+  test('delivers a message that commits late, with a key before those already read', async () => {
     const db = await openShop(2)
     for (const id of ['o1', 'o2']) await reserve(db, id, ONE_TEA)
     const [isWritten, mayCommit] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]

@@ -1,5 +1,5 @@
 /**
- * A stock that never oversells. An order is `reserved`, and then `paid` and `shipped`, or `expired`.
+ * A stock that never oversells. A `reserved` order becomes `paid` and then `shipped`, or `expired`.
  * All files of the shop take a database with the encodings `tuple` and `json`.
  */
 import { publish } from './outbox.js'
