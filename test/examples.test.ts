@@ -36,7 +36,7 @@ test('the cache reads once for each change of another process', async () => {
 test('the shop loses no goods, index keys or messages when a worker is killed', async () => {
   const lines = await linesOf('shop')
   const [, sold, left] = /^tea: (\d+) sold, (\d+) left$/.exec(lines[2]!) ?? []
-  expect(Number(sold) + Number(left), lines[2]).toBe(100)
+  expect(Number(sold) + Number(left), lines[2]).toBe(50)
   expect(lines.toSpliced(2, 1)).toEqual([
     'orders to index: 60',
     'worker a ended with SIGKILL',

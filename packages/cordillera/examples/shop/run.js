@@ -8,7 +8,7 @@ import { checkIndex } from './state-index.js'
 
 const db = open('./data/shop', { keyEncoding: 'tuple', valueEncoding: 'json' })
 await db.clear()
-await db.put(['stock', 'tea'], 100)
+await db.put(['stock', 'tea'], 50)
 const value = { item: 'coffee', count: 1, state: 'paid' } // orders from before the index
 await db.batch(Array.from({ length: 60 }, (_, n) => ({ type: 'put', key: ['order', `old-${n}`], value })))
 console.log('orders to index:', (await checkIndex(db)).missing.length)
