@@ -89,7 +89,7 @@ test('"Read and write" prints what it says', async () => {
 test('"Transactions, versions and ordering" prints what it says', async () => {
   expect(await follow('transactions.md')).toEqual([
     '[ 30, 70 ]\n',
-    expect.stringMatching(/^(\{ attempts: 2, conflicts: 1, waitedMs: [\d.]+ \}\n){2}$/),
+    expect.stringMatching(/^(visits \{ attempts: 2, conflicts: 1, waitedMs: [\d.]+ \}\n){2}$/),
     '10\n',
     'VERSION_MISMATCH\nHello!\n',
   ])

@@ -11,6 +11,11 @@ export interface TracedOperation {
   readonly attempts?: number
   /** Only for a transaction: the attempts that lost to another write, or whose snapshot expired. */
   readonly conflicts?: number
+  /**
+   * Only for a transaction: the key of its last conflict on a single key. It is encoded, with the
+   * prefix of its sublevel, and a `Buffer` unless it is text.
+   */
+  readonly conflictKey?: string | Uint8Array
   /** Only for a transaction: the milliseconds that it has waited for busy keys. */
   readonly waitedMs?: number
 }

@@ -1,4 +1,13 @@
-import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Traffic } from '@cordillera/api'
+import type {
+  ClusterInfo,
+  Heat,
+  NodeInfo,
+  Overview,
+  RangeDecision,
+  RangeFilter,
+  RangeList,
+  Traffic,
+} from '@cordillera/api'
 import {
   type Diagnosis,
   type Finding,
@@ -7,6 +16,7 @@ import {
   isInterruption,
   type NodeId,
   notFound,
+  type RangeId,
   type RequestCounter,
   type Timer,
   unavailable,
@@ -22,6 +32,7 @@ import {
 import { buildRecovery } from '@cordillera/range-operations'
 import { gapsBetween, spansOverlap } from '@cordillera/ranges'
 import { collectDoctorInput } from './doctor/collect-doctor-input.js'
+import { checkContention } from './doctor/contention-check.js'
 import { diagnose } from './doctor/diagnose.js'
 import { DoctorInput } from './doctor/doctor-input.js'
 import type { HealthContext } from './health-context.js'
@@ -184,6 +195,24 @@ export class NodeHealth {
     return view.registered.map((node) => {
       const silentSince = input.silentSince(node.nodeId)
       return { ...describeNode(view, node), ...(silentSince !== null && { silentSince }) }
+    })
+  }
+
+  /** The row that `range explain` adds for a contended range. */
+  async explainContention(rangeId: RangeId): Promise<RangeDecision[]> {
+    const { router, rpc, clock } = this.#deps
+    const descriptor = router.descriptorOf(rangeId)
+    if (descriptor === undefined) return []
+    const view = await this.#reports.view({ start: descriptor.start, end: descriptor.end })
+    const input = new DoctorInput(view, rpc.self, clock.wallMs())
+    return Array.from(checkContention(input), ({ code, title, cause, next }) => {
+      return {
+        at: input.timeAgo(0),
+        kind: 'contention',
+        verdict: 'no',
+        code,
+        detail: `${title}. ${cause} Next: ${next}`,
+      }
     })
   }
 

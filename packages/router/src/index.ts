@@ -1,3 +1,4 @@
+export { addContention, type Contention, ContentionMeter, noContention } from './contention-meter.js'
 export type { AdmissionController } from './dispatch/admission-controller.js'
 export { refuseBatch } from './dispatch/refusals.js'
 export { IdAllocator } from './id-allocator.js'

@@ -8,6 +8,7 @@ import type {
   OperatorInfo,
   OperatorRequest,
   Overview,
+  RangeDecision,
   RangeExplanation,
   RangeFilter,
   RangeHashes,
@@ -69,6 +70,8 @@ export interface ServedHealth {
   requireNode(node: NodeId): Promise<void>
   /** Rejects like `requireNode`, and with CONFLICT for a later process of a machine. */
   setWeight(node: NodeId, weight: number): Promise<void>
+  /** Empty unless writes compete for the keys of the range. */
+  explainContention(rangeId: number): Promise<RangeDecision[]>
   overview(): Promise<Overview>
   heat(): Promise<Heat>
   traffic(): Promise<Traffic>

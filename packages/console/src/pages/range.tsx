@@ -185,8 +185,8 @@ function Replicas({ range }: { range: Range }) {
   )
 }
 
-/** The explanation also lists finished operators, which the card beside it shows. */
-const FINISHED = ['DONE', 'FAILED', 'CANCELLED']
+/** The explanation also lists finished operators and contention, which the page shows elsewhere. */
+const SHOWN_ELSEWHERE = ['DONE', 'FAILED', 'CANCELLED', 'RANGE_CONTENDED']
 
 function Verdicts({ id }: { id: number }) {
   const query = usePoll<RangeExplanation>(`/v1/admin/ranges/${id}/explain`, { everyMs: DETAILS_POLL_MS })
@@ -194,7 +194,7 @@ function Verdicts({ id }: { id: number }) {
     <Card title="Why it stays or moves">
       <Loaded query={query}>
         {({ decisions }) => {
-          const verdicts = decisions.filter(({ code }) => !FINISHED.includes(code))
+          const verdicts = decisions.filter(({ code }) => !SHOWN_ELSEWHERE.includes(code))
           if (verdicts.length === 0)
             return (
               <Empty icon={Scale} title="No verdict yet">

@@ -115,4 +115,6 @@ it('tracing shows the attempts and waits of a client', () =>
     await Promise.all(Array.from({ length: 20 }, () => raise(db)))
     expect(messages[0]).toMatchObject({ attempts: 1, conflicts: 0, waitedMs: 0 })
     expect(messages[19]).toMatchObject({ attempts: 2, conflicts: 1, waitedMs: expect.toSatisfy((ms) => ms > 0) })
+    expect(messages[0]).not.toHaveProperty('conflictKey')
+    expect(messages[19]).toHaveProperty('conflictKey', 'n')
   }))

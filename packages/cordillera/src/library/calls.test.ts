@@ -76,6 +76,8 @@ it('transactions on one key wait in a queue, which tracing shows and close await
   await Promise.all([...raised, db.close()])
   expect(messages[0]).toMatchObject({ attempts: 1, conflicts: 0, waitedMs: 0 })
   expect(messages[19]).toMatchObject({ attempts: 2, conflicts: 1, waitedMs: expect.toSatisfy((ms) => ms > 0) })
+  expect(messages[0]).not.toHaveProperty('conflictKey')
+  expect(messages[19]).toHaveProperty('conflictKey', 'n')
   await db.open()
   expect(await db.get('n')).toBe('20')
 })

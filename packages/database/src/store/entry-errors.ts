@@ -22,15 +22,20 @@ export function namingEntry<Failure>(error: Failure, givenKey?: Key): Failure | 
   const { storedKey: blamedKey, ...details } = error.details ?? {}
   const storedKey = givenKey ?? (blamedKey as Key | undefined)
   if (storedKey === undefined) return error
-  const own = splitKeyspace(storedKey)?.key ?? storedKey
-  const text = keyToText(own)
-  const [key, quoted] = [text ?? Buffer.from(own, 'latin1'), JSON.stringify(text ?? own)]
+  const key = nameOfKey(storedKey)
+  const quoted = JSON.stringify(typeof key === 'string' ? key : key.toString('latin1'))
   if (code !== 'VERSION_MISMATCH') {
     const detail = `cannot change the key ${quoted}: ${message}`
     return new CordilleraError(code, { detail, details: { ...details, key }, cause })
   }
   const detail = `the condition on ${quoted} failed: ${message}`
   return new CordilleraError(code, { detail, details: { key, version: details.version } })
+}
+
+/** Without the prefix of its keyspace, and as text if possible. */
+export function nameOfKey(storedKey: Key): string | Buffer {
+  const own = splitKeyspace(storedKey)?.key ?? storedKey
+  return keyToText(own) ?? Buffer.from(own, 'latin1')
 }
 
 export function rethrowNamingEntry(error: unknown): never {

@@ -24,6 +24,7 @@ import { LevelError } from '../level/level-error.js'
 import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
 import { idempotencyInTransaction } from '../options/idempotency.js'
 import type { Call, DatabaseStore } from '../store/database-store.js'
+import { nameOfKey } from '../store/entry-errors.js'
 import { unlessCancelled, untilAborted } from '../waiting.js'
 import { CallHost } from './call-host.js'
 import { LazyTransactionProxy, type ProxiedDatabase, type TransactionProxyDeps } from './lazy-transaction-proxy.js'
@@ -84,6 +85,7 @@ class RunningTransaction<Tx extends ProxiedDatabase> extends CallHost {
   readonly #cancellation: Cancellation | undefined
   readonly #reader: TransactionReader
   readonly #selfConflicts: SelfConflictDetector
+  #counts: TransactionCounts | undefined
   #latest: TransactionChange | undefined
   #mayHaveCommitted = false
 
@@ -109,6 +111,7 @@ class RunningTransaction<Tx extends ProxiedDatabase> extends CallHost {
     counts: TransactionCounts,
   ): Promise<Result> {
     const { db, store } = this.#deps
+    this.#counts = counts
     let scope!: TransactionScope
     const act = (view: TransactionView): Promise<Result> => {
       scope = new TransactionScope(db, store.clock)
@@ -158,6 +161,11 @@ class RunningTransaction<Tx extends ProxiedDatabase> extends CallHost {
     }
     noteWrites(this.#deps.store.source, mutations)
     return this.version
+  }
+
+  /** The counts are the message of the tracing channel. */
+  onConflict(key: Key): void {
+    Object.assign(this.#counts!, { conflictKey: nameOfKey(key) })
   }
 
   override async backOff(tries: number, sinceMs: number): Promise<boolean> {

@@ -1,4 +1,4 @@
-import { encodeDescriptor } from '@cordillera/ranges'
+import { encodeDescriptor, PREFIXED_KEY_BYTES_MAX } from '@cordillera/ranges'
 import { tryParseJson } from '@cordillera/router'
 import { defineRpc, type Infer, parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -87,6 +87,33 @@ export const RANGES = defineRpc({
   reply: v.pipe(v.array(rangeWithLeader), v.maxLength(RANGES_MAX)),
   encodeReply: (ranges, protocol) =>
     ranges.map(({ descriptor, leader }) => ({ descriptor: encodeDescriptor(descriptor, protocol), leader })),
+  allowed: 'all-clients',
+})
+
+/** With keys of 4 KiB, the longest, a report takes about 256 KiB. */
+export const CONTENTION_ENTRIES_MAX = 64
+/** Far above what one client can count in half a minute. Sums of such figures stay finite. */
+const contentionFigure = v.pipe(schema.amount, v.maxValue(1e12))
+
+/**
+ * A client's queues and reruns are invisible to nodes, so it reports them. A node counts an entry
+ * only if the client's user may write and has a grant for the key. A lost call loses its counts.
+ */
+export const REPORT_CONTENTION = defineRpc({
+  name: 'report-contention',
+  request: v.pipe(
+    v.array(
+      v.object({
+        key: v.pipe(v.string(), v.maxLength(PREFIXED_KEY_BYTES_MAX + 1)),
+        conflicts: contentionFigure,
+        reruns: contentionFigure,
+        waits: contentionFigure,
+        waitedMs: contentionFigure,
+      }),
+    ),
+    v.maxLength(CONTENTION_ENTRIES_MAX),
+  ),
+  reply: schema.nothing,
   allowed: 'all-clients',
 })
 

@@ -4,7 +4,7 @@ import { ManualClock } from '@cordillera/base/testing'
 import { Authenticator, decodeWriteBlock, Login, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { authorize } from './client-permissions.js'
+import { authorize, mayReportContention } from './client-permissions.js'
 
 const hashToken = (token: string): string => createHash('sha256').update(token).digest('hex')
 const authenticator = new Authenticator({ clock: new ManualClock(), logger: silentLogger, hashToken })
@@ -172,4 +172,10 @@ it('sends a client to another node while the list of users is outdated', ({ onTe
     authenticator.isOutdated = false
   })
   expect(authorize(login, { kind: 'terms' } as Parameters<typeof authorize>[1])).toMatchObject({ reason: 'not-ready' })
+})
+
+it('only a writer may report contention, and only for its own keys', () => {
+  const reader = new Login(authenticator, { address: 'a', authorization: 'Bearer read', certificate: undefined })
+  expect(KEYS.map((key) => mayReportContention(login, key))).toEqual([true, true, false])
+  expect(KEYS.map((key) => mayReportContention(reader, key))).toEqual([false, false, false])
 })

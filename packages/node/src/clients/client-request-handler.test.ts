@@ -1,6 +1,7 @@
 import { CLIENT_IDS_FROM, FIRST_PROTOCOL, PROTOCOL_REHEARSAL, type Version } from '@cordillera/base'
 import { ManualClock } from '@cordillera/base/testing'
 import { type DedupSessionId, type Descriptor, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
+import { ContentionMeter } from '@cordillera/router'
 import { type RangeReply, type RangeRequest, RpcEndpoint, type TimestampsRequest } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { beforeEach, describe, expect, it } from 'vitest'
@@ -41,7 +42,11 @@ beforeEach(() => {
         reply(written)
       },
     },
-    router: { descriptors: () => descriptors, leaderOf: (rangeId) => (rangeId === 2 ? 3 : 0) },
+    router: {
+      contention: new ContentionMeter(new ManualClock(), () => 2),
+      descriptors: () => descriptors,
+      leaderOf: (rangeId) => (rangeId === 2 ? 3 : 0),
+    },
     snapshots: {
       open: (at, _deadlineMs, done) => {
         held.push(at)

@@ -3,6 +3,7 @@ import { ELECTIONS_WINDOW_MS } from '@cordillera/replicas'
 import { lastBackupOf } from '../status/cluster-view.js'
 import { checkBackup, checkFollows } from './backup-check.js'
 import { checkBottleneck } from './bottleneck-check.js'
+import { checkContention } from './contention-check.js'
 import { checkDiskSlowdowns, checkDiskSpace, checkDiskSpeed, checkLaggingDisks, checkLastExits } from './disk-checks.js'
 import type { DoctorInput } from './doctor-input.js'
 import { checkMajorities } from './majority-check.js'
@@ -46,6 +47,7 @@ export const CHECKS: readonly ((input: DoctorInput) => Iterable<Finding>)[] = [
   checkRelayedClients,
   checkLoad,
   checkBottleneck,
+  checkContention,
   checkMemory,
   checkClocks,
   checkClusterTime,

@@ -34,6 +34,8 @@ const BUSY_LATE_MS = 30
 const BUSY_UTILIZATION = 0.8
 /** Keeps the report small however many clients there are. `doctor` names only a few. */
 const RELAYED_HOSTS_MAX = 16
+/** Keeps the report small however many ranges there are. */
+const CONTENDED_RANGES_MAX = 64
 
 type NodeHealthStatsDeps = ClockMonitorDeps &
   LinkMonitorDeps &
@@ -52,6 +54,7 @@ type NodeHealthStatsDeps = ClockMonitorDeps &
     | 'damage'
     | 'resources'
     | 'replicas'
+    | 'router'
   >
 
 /** A node's measurements of its own health, for metrics and `doctor`. They need no quorum. */
@@ -188,6 +191,9 @@ export class NodeHealthStats {
       queuedSeconds: this.linkMonitor.queuedSeconds,
       slowLookUp: this.#deps.transport.slowLookUp ?? null,
       relayedClients: this.#relayedHosts(nowMs),
+      contention: Array.from(this.#deps.router.contention.recent(), ([rangeId, counts]) => ({ rangeId, ...counts }))
+        .sort((a, b) => b.waitedMs - a.waitedMs || b.conflicts - a.conflicts)
+        .slice(0, CONTENDED_RANGES_MAX),
       clockOffsetMs: this.clockMonitor.offsetMs,
       clockJump: jump ? { byMs: jump.byMs, agoMs: nowMs - jump.atMs } : null,
       eventLoopLagMs: this.eventLoopLagMs,

@@ -52,6 +52,7 @@ const stateStat = fieldOf(({ stateStore }) => stateStore.stats)
 const replicaCount = fieldOf(({ replicas }) => replicas.counts)
 const linkStat = fieldOf(({ links }) => links.stats)
 const routerStat = fieldOf(({ router }) => router.stats)
+const contention = fieldOf(({ router }) => router.contention.totals)
 const statusCount = fieldOf(({ replicaCounts }) => replicaCounts)
 const healthStat = fieldOf(({ healthStats }) => healthStats)
 const rebalanceStat = fieldOf(({ rebalance }) => rebalance ?? { moves: 0, bytes: 0, stalledMs: 0 })
@@ -237,6 +238,18 @@ export const NODE_METRICS = [
     'router_writes_total',
     'Writes routed by this node, including its own, such as the deletes of expired keys',
     routerStat('writes'),
+  ),
+  counter(
+    'conflicts_total',
+    'Attempts of transactions that lost to another write, and writes with an outdated version',
+    contention('conflicts'),
+  ),
+  counter('transaction_reruns_total', 'Attempts of transactions that followed a conflict', contention('reruns')),
+  counter('key_waits_total', 'Times that a write had to wait for a busy key', contention('waits')),
+  counter(
+    'key_wait_seconds_total',
+    'Time that writes have waited for busy keys',
+    ({ router }) => router.contention.totals.waitedMs / 1_000,
   ),
 
   gauge('watches', 'Open watches in this process, including HTTP streams', ({ watches }) => watches.cursors.size),

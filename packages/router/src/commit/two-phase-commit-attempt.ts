@@ -92,6 +92,7 @@ export class TwoPhaseCommitAttempt {
     const sequence = key === primaryKey ? transaction.sequence : stepSender.deps.dedup.outstanding.take()
     const step = withTicket({ step: 'lock', transaction, begunAfter, primaryKey, mutations, secondaryKeys }, write)
     stepSender.recordCleaner.sendWith(key)
+    let blockedAtMs: number | undefined
     for (;;) {
       const guard = Number.isFinite(this.#expiresAt) ? { before: this.#expiresAt } : undefined
       const locking = stepSender.send(key, step, this.deadline.atMs, {
@@ -106,6 +107,8 @@ export class TwoPhaseCommitAttempt {
         this.#earlyCommit = committed
         return { kind: 'done', version: 0 }
       }
+      if (outcome.kind === 'locked' || blockedAtMs !== undefined)
+        blockedAtMs = stepSender.deps.contention.noteWait(key, blockedAtMs)
       if (outcome.kind === 'expiring') this.#expiresAt = Math.min(this.#expiresAt, outcome.expiresAt)
       else if (outcome.kind === 'locked' && stepSender.deps.clock.now() < waitsUntilMs) await stepSender.pause(0)
       else return outcome

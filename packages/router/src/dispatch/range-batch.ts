@@ -16,6 +16,7 @@ import {
   OUTCOME_LOCKED,
   OUTCOME_RESERVED,
   type OutcomeCode,
+  outcomeKind,
   type ScanPlan,
   type TransactionStep,
   type VersionedValue,
@@ -25,6 +26,7 @@ import {
 } from '@cordillera/ranges'
 import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@cordillera/rpc'
 import { blameKey } from '../commit/conditions.js'
+import type { ContentionMeter } from '../contention-meter.js'
 import type { DedupSession } from './dedup-session.js'
 import { PendingOperations } from './pending-operations.js'
 import type { RangeRoute } from './range-route.js'
@@ -183,6 +185,8 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
   #chained: Set<number> | undefined = undefined
   #sentAfter: Version | undefined
   #leaderlessMs = 0
+  /** When an intent or a reservation last turned it away. */
+  #blockedAtMs: number | undefined
 
   /** `sentAfter` is set only for rerouted writes that may have been proposed. */
   constructor(route: BatchRoute, id: number, logger: Logger, dedup: DedupSession, sentAfter: Version | undefined) {
@@ -284,7 +288,9 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
   answerOutcomes(
     outcomes: readonly OutcomeCode[],
     errorOf: (outcome: OutcomeCode, batch: WriteRequestBatch) => CordilleraError,
+    contention: ContentionMeter,
   ): void {
+    const blockedAtMs = this.#blockedAtMs
     for (let row = 0; row < outcomes.length; row++) {
       const outcome = outcomes[row]!
       const payload = this.payloads[row]
@@ -299,12 +305,25 @@ export class WriteRequestBatch extends RangeBatch<Key, Version> {
       }
       const isBlocked = outcome === OUTCOME_LOCKED || outcome === OUTCOME_RESERVED
       const mayRetry = isBlocked || (outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)
-      if (mayRetry && !(isStep(payload) && (payload.step === 'lock' || payload.step === 'reserve'))) continue
+      if (mayRetry && !(isStep(payload) && (payload.step === 'lock' || payload.step === 'reserve'))) {
+        if (isBlocked) this.#blockedAtMs = contention.noteWait(this.items[row]!, blockedAtMs)
+        continue
+      }
+      if (outcome <= 0 && outcomeKind(outcome) === 'mismatch' && this.#expectsVersion(row))
+        contention.note(this.items[row]!, { conflicts: 1 })
       if (outcome > 0) this.callBack(this.settle(row), undefined, outcome)
       else if (isStep(payload) && 'mutations' in payload)
         this.callBack(this.settle(row), blameKey(errorOf(outcome, this), payload.mutations), 0)
       else this.callBack(this.settle(row), errorOf(outcome, this), 0)
     }
+  }
+
+  /** True for a compare-and-set. An interactive transaction counts its conflicts itself. */
+  #expectsVersion(row: number): boolean {
+    const payload = this.payloads[row]
+    const guards =
+      isStep(payload) && 'mutations' in payload ? payload.mutations.map(({ guard }) => guard) : [this.guards[row]]
+    return guards.some((guard) => Boolean(guard?.ifVersion) && guard?.notAfter === undefined)
   }
 
   /** The outcome of the last command, unless that is a sum. */

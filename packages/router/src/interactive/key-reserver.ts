@@ -81,7 +81,8 @@ export class KeyReserver {
 
   /** Returns false if it gave up waiting. */
   async #acquire(step: Extract<TransactionStep, { step: 'reserve' }>, limits: WaitLimits): Promise<boolean> {
-    const { clock, random } = this.#stepSender.deps
+    const { clock, random, contention } = this.#stepSender.deps
+    let notedAtMs: number | undefined
     let polledAtMs = clock.now()
     let blockedMs = 0
     const untilMs = Math.min(limits.deadlineMs ?? Number.POSITIVE_INFINITY, polledAtMs + QUEUED_MS_MAX)
@@ -92,6 +93,8 @@ export class KeyReserver {
         const spans = step.spans.filter(({ start, end }) => end === keyAfter(start))
         if (spans.length > 0 && spans.length < step.spans.length) return this.#acquire({ ...step, spans }, limits)
       }
+      if (outcome.kind === 'locked' || notedAtMs !== undefined)
+        notedAtMs = contention.noteWait(step.spans[0]!.start, notedAtMs)
       if (outcome.kind !== 'locked') return true
       // The leader's queue always moves, but intents may stay.
       const isQueued = outcome.error instanceof CordilleraError && outcome.error.details?.reserved === true

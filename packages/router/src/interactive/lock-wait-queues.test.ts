@@ -1,6 +1,7 @@
 import { Cancellation, type Key, SeededRandom } from '@cordillera/base'
 import { ManualClock } from '@cordillera/base/testing'
 import { beforeEach, expect, it } from 'vitest'
+import { ContentionMeter } from '../contention-meter.js'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
 import { type LockWaiter, type LockWaiterOptions, LockWaitQueues } from './lock-wait-queues.js'
 
@@ -8,7 +9,7 @@ let clock: ManualClock
 let queues: LockWaitQueues
 beforeEach(() => {
   clock = new ManualClock()
-  queues = new LockWaitQueues(clock)
+  queues = new LockWaitQueues(clock, new ContentionMeter(clock, () => 1))
 })
 
 function holding(...keys: Key[]): LockWaiter {

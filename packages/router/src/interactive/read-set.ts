@@ -59,16 +59,22 @@ export interface ValidationReader {
   scan(plan: ScanPlan): Promise<ScanResult>
 }
 
-/** True if the spans have the same contents at `at` as at the earlier version `since`. */
+/**
+ * True if the spans have the same contents at `at` as at the earlier version `since`. `onChanged`
+ * gets the single keys that it finds changed.
+ */
 export async function isUnchanged(
   spans: readonly ReadSpan[],
   { since, at }: { readonly since: Version; readonly at: Version },
   { get, scan }: ValidationReader,
+  onChanged?: (key: Key) => void,
 ): Promise<boolean> {
   // Concurrent gets share a request, but each scan needs its own.
   const isSameKey = async ({ start, keys }: ReadSpan): Promise<boolean> => {
     const found = await get(start, at)
-    return found === undefined ? keys === 0 : keys === 1 && found.version <= since
+    const isCurrent = found === undefined ? keys === 0 : keys === 1 && found.version <= since
+    if (!isCurrent) onChanged?.(start)
+    return isCurrent
   }
   const points = spans.filter(isPoint)
   const others = spans.filter((span) => !isPoint(span))

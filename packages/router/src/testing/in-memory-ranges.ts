@@ -30,6 +30,7 @@ import {
 import type { DecidedReply } from '@cordillera/rpc'
 import { blameKey } from '../commit/conditions.js'
 import { TransactionCoordinator } from '../commit/transaction-coordinator.js'
+import { ContentionMeter } from '../contention-meter.js'
 import { DedupSession } from '../dispatch/dedup-session.js'
 import type { AnyBatch } from '../dispatch/range-batch.js'
 import { outcomeError, scattered } from '../dispatch/refusals.js'
@@ -72,6 +73,7 @@ export class InMemoryRanges {
       random: this.#random,
       logger: silentLogger,
       dedup,
+      contention: new ContentionMeter(clock, () => 1),
       isLone: () => false,
       rangeOf: (key) => (key < this.#border ? 1 : 2),
       endOfRange: (key) => (key < this.#border ? this.#border : null),

@@ -104,7 +104,11 @@ export function clusterRoutes(requestGate: RequestGate): ApiRoute[] {
       summary: 'Explain the placement of a range',
       answers: { 200: { description: 'Decisions, newest first.', schema: ExplanationSchema } },
       refusals: ['NOT_FOUND'],
-      handle: (request) => requestGate.node().placement.explain(idOf(request)),
+      handle: async (request) => {
+        const { placement, health } = requestGate.node()
+        const { rangeId, decisions } = await placement.explain(idOf(request))
+        return { rangeId, decisions: [...(await health.explainContention(rangeId)), ...decisions] }
+      },
     },
     route({
       method: 'POST',

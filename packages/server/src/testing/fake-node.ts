@@ -63,6 +63,7 @@ export class FakeNode implements ServedNode {
     requireNode: async (nodeId) => {
       if (nodeId > 2) throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${nodeId}` })
     },
+    explainContention: async () => [],
     setWeight: (nodeId) => this.health.requireNode(nodeId),
     rebalances: {
       check: async (): Promise<void> => {},

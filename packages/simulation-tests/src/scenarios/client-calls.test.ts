@@ -32,6 +32,7 @@ test('a client can make only a few of the calls that a node handles', async () =
     'readable-spans',
     'record-backup',
     'record-follow',
+    'report-contention',
     'reset-history',
     'timestamp',
     'watch',

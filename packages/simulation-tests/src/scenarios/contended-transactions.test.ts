@@ -523,3 +523,64 @@ it('a transaction with many spans still queues for a busy key that it writes fir
   })
   expect([failuresOf(outcomes), attempts]).toEqual([[], 9])
 })
+
+const sumOf = (name: keyof ReturnType<CordilleraNode['metrics']>): number =>
+  cluster.machines.reduce((sum, machine) => sum + machine.node!.metrics()[name], 0)
+
+it.each(['node', 'client'])('the metrics, doctor and explain show the contention of a %s', async (who) => {
+  const gateway = who === 'node' ? node : (await connectFromAfar('client:1', 5)).client
+  const other = cluster.machines[1]!.node!
+  const [calm, busy] = [node.router.rangeOf(LEFT), node.router.rangeOf(RIGHT)]
+  await until(increment(gateway, [LEFT, RIGHT]))
+  await cluster.clock.run(2_000)
+  expect([sumOf('conflicts_total'), sumOf('key_waits_total')]).toEqual([0, 0])
+
+  // As in a shop, each order has a new key, and all share one stock.
+  await until(Promise.all(Array.from({ length: 80 }, (_, i) => increment(gateway, [`${LEFT}${i}`, RIGHT], 20))))
+  await cluster.clock.run(2_000)
+  expect(sumOf('conflicts_total')).toBeGreaterThanOrEqual(79)
+  expect(sumOf('transaction_reruns_total')).toBe(sumOf('conflicts_total'))
+  expect(sumOf('key_wait_seconds_total')).toBeGreaterThan((0.02 * 78 * 79) / 2)
+  const { findings } = await until(other.doctor())
+  expect(findings).toMatchObject([{ code: 'RANGE_CONTENDED', severity: 'info', ranges: [busy] }])
+  expect(JSON.stringify(findings)).not.toContain('default')
+  expect(await until(other.health.explainContention(busy))).toMatchObject([{ code: 'RANGE_CONTENDED' }])
+  expect(await until(other.health.explainContention(calm))).toEqual([])
+
+  await cluster.clock.run(30_000)
+  expect((await until(other.doctor())).findings).toEqual([])
+})
+
+it('an outdated version counts as a conflict, and a key that exists already does not', async () => {
+  const put = (key: Key, ifVersion: number) =>
+    ({ kind: 'put', key, value: Buffer.from('1'), guard: { ifVersion } }) as const
+  const write = (...mutations: ReturnType<typeof put>[]) =>
+    until(node.router.transactions.write(mutations, clock.now() + TIMEOUT_MS).catch(({ code }) => code))
+  const version = await write(put(LEFT, 0))
+  expect([await write(put(LEFT, 0)), sumOf('conflicts_total')]).toEqual(['VERSION_MISMATCH', 0])
+  expect([await write(put(LEFT, version - 1)), sumOf('conflicts_total')]).toEqual(['VERSION_MISMATCH', 1])
+  const alone = new Promise((resolve) =>
+    node.router.put(LEFT, Buffer.from('2'), clock.now() + TIMEOUT_MS, resolve, { guard: { ifVersion: version - 1 } }),
+  )
+  expect(await until(alone)).toMatchObject({ code: 'VERSION_MISMATCH' })
+  expect([sumOf('conflicts_total'), sumOf('transaction_reruns_total')]).toEqual([2, 0])
+})
+
+it('batches that wait for the intents of others count as waits', async () => {
+  const mutations = [LEFT, RIGHT].map((key) => ({ kind: 'put', key, value: Buffer.from('1') }) as const)
+  const routers = cluster.machines.map((machine) => machine.node!.router)
+  await until(Promise.all(routers.map((router) => router.transactions.write(mutations, clock.now() + TIMEOUT_MS))))
+  expect(sumOf('key_waits_total')).toBeGreaterThanOrEqual(2)
+  expect(sumOf('conflicts_total')).toBe(0)
+})
+
+it('a conflict is blamed on the range of a key that the transaction has only read', async () => {
+  let attempts = 0
+  const act = async (view: TransactionView): Promise<void> => {
+    await view.get(RIGHT)
+    if (attempts++ === 0) await increment(node, [RIGHT])
+    view.write(LEFT, Buffer.from('1'))
+  }
+  await until(transact(node, act, 'serializable'))
+  expect([...node.router.contention.recent()]).toMatchObject([[node.router.rangeOf(RIGHT), { conflicts: 1 }]])
+})
