@@ -566,12 +566,20 @@ it('an outdated version counts as a conflict, and a key that exists already does
   expect([sumOf('conflicts_total'), sumOf('transaction_reruns_total')]).toEqual([2, 0])
 })
 
-it('batches that wait for the intents of others count as waits', async () => {
-  const mutations = [LEFT, RIGHT].map((key) => ({ kind: 'put', key, value: Buffer.from('1') }) as const)
+it('additions that wait for the intents of others count as waits', async () => {
+  const mutations = [LEFT, RIGHT].map((key) => ({ kind: 'add', key, by: 1 }) as const)
   const routers = cluster.machines.map((machine) => machine.node!.router)
   await until(Promise.all(routers.map((router) => router.transactions.write(mutations, clock.now() + TIMEOUT_MS))))
   expect(sumOf('key_waits_total')).toBeGreaterThanOrEqual(2)
   expect(sumOf('conflicts_total')).toBe(0)
+})
+
+it('the time of a write behind a reservation counts as one wait', async () => {
+  const mutations = [{ kind: 'put', key: LEFT, value: Buffer.from('1') }] as const
+  await until(node.router.reserver.reserve({ change: { mutations, reads: [] }, holdMs: 500 }))
+  await until(node.router.transactions.write(mutations, clock.now() + TIMEOUT_MS))
+  expect(sumOf('key_waits_total')).toBe(1)
+  expect(sumOf('key_wait_seconds_total')).toBeCloseTo(0.5, 1)
 })
 
 it('a conflict is blamed on the range of a key that the transaction has only read', async () => {
