@@ -41,6 +41,16 @@ export function storeOf(db: Database, separateTables: (hour: number) => unknown 
         await tx.put(keys[0], source)
         await tx.put(keys[1], target)
       }),
+    move: ([from, to], amount) =>
+      db.batch([
+        { type: 'add', key: from, by: -amount, min: 0 },
+        { type: 'add', key: to, by: amount },
+      ]),
+    order: (account, key) =>
+      db.batch([
+        { type: 'add', key: account, by: -1, min: 0 },
+        { type: 'put', key, value: { units: 1 }, ifVersion: 0 },
+      ]),
     balances: () => db.iterator<string, number>({ prefix: 'account' }).all(),
     meters: {
       metering: meterOf(db, TOGETHER, putAndAdd),

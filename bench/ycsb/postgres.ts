@@ -31,10 +31,21 @@ synchronous_standby_names = '${standbys.length > 0 ? `ANY 1 (${standbys})` : ''}
 const SCHEMA = `
 create table records (key text primary key, changes int, ${FIELDS.map((field) => `${field} text`)})
   with (fillfactor = 85);
-create table accounts (key text primary key, balance int) with (fillfactor = 70);
+create table accounts (key text primary key, balance int check (balance >= 0)) with (fillfactor = 70);
+create table orders (key text primary key, units int);
 create table events (tenant int, hour int, id uuid, units int, primary key (tenant, hour, id));
 create table totals (tenant int, hour int, units int, primary key (tenant, hour))
   with (fillfactor = 10)`
+
+/** Locks in the order of the keys, because the order of a plain update could deadlock. */
+const MOVE = `
+with locked as (select key from accounts where key in ($1, $2) order by key for update)
+update accounts set balance = balance + case accounts.key when $1 then -$3::int else $3::int end
+  from locked where accounts.key = locked.key`
+
+const ORDER = `
+with sold as (update accounts set balance = balance - 1 where key = $1 returning key)
+insert into orders select $2, 1 from sold`
 
 /** Changes no row if the event is a repeat. */
 const RECORD_EVENT = `
@@ -150,6 +161,8 @@ export async function connect([address]: string[], flags: { pool: number }): Pro
       await tx.query('commit')
       tx.release()
     },
+    move: (keys, amount) => query('add', MOVE, [...keys, amount]),
+    order: (account, key) => query('order', ORDER, [account, key]),
     balances: async () =>
       (await pool.query<[string, number]>({ text: 'select key, balance from accounts', rowMode: 'array' })).rows,
     meters: {

@@ -42,6 +42,8 @@ async function runOnMap(name: WorkloadName, { isRacy = false } = {}) {
       if (isRacy) await null
       accounts.set(from, source).set(to, target)
     },
+    move: ([from, to], amount) => accounts.set(from, accounts.get(from)! - amount).set(to, accounts.get(to)! + amount),
+    order: (account) => accounts.set(account, accounts.get(account)! - (isRacy ? 0 : 1)),
     balances: async () => accounts,
     meters: {},
   }
@@ -61,6 +63,7 @@ test.each(namesOf(WORKLOADS).filter((name) => !isMetering(name)))(
 test('a store that loses updates fails the workloads that read before they write', async () => {
   await expect(runOnMap('F', { isRacy: true })).rejects.toThrow('An update was lost')
   await expect(runOnMap('transfer', { isRacy: true })).rejects.toThrow('instead of')
+  await expect(runOnMap('orders', { isRacy: true })).rejects.toThrow('instead of')
   await expect(runOnMap('hot-transfer', { isRacy: true })).rejects.toThrow('instead of')
 })
 

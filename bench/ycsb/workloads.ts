@@ -13,6 +13,9 @@ export const WORKLOADS = {
   F: 'F: half reads, half read-modify-writes',
   transfer: 'transfers among 10,000 accounts',
   'hot-transfer': 'transfers among ten accounts',
+  adds: 'two additions with a floor among 10,000 accounts',
+  'hot-adds': 'two additions with a floor among ten accounts',
+  orders: 'orders for one popular item',
   ...METERING,
 }
 export type WorkloadName = keyof typeof WORKLOADS
@@ -32,6 +35,8 @@ const SCAN_MAX = 100
 const ACCOUNTS = 10_000
 const HOT_ACCOUNTS = 10
 const BALANCE = 1_000_000
+/** The popular item is one more account, which no run can exhaust. */
+const STOCK = 2_000_000_000
 /** How many of the most popular records are checked for lost updates. */
 const CHECKED_RECORDS = 10
 const HASHES = 2 ** 32
@@ -90,6 +95,10 @@ export interface Store {
   modify(key: string, field: Field, text: string): unknown
   /** Replaces two balances atomically. */
   transfer(keys: Pair<string>, decide: (balances: Pair<number>) => Pair<number>): unknown
+  /** Moves the amount with one call or statement, which would fail if it left less than 0. */
+  move(keys: Pair<string>, amount: number): unknown
+  /** Takes 1 from the account in the same way, and stores an order under a new key. */
+  order(account: string, key: string): unknown
   balances(): Promise<Iterable<[string, number]>>
   /** A system runs only the kinds of metering that it has here. */
   meters: Partial<Record<MeteringName, Meter>>
@@ -104,7 +113,8 @@ export class Workloads {
   /** All records below this number exist. */
   #inserted
   #insertedEarly = new Set<number>()
-  #balances = new Map(times(ACCOUNTS, (n) => [accountKey(n), BALANCE]))
+  #balances = new Map(times(ACCOUNTS, (n) => [accountKey(n), BALANCE])).set(accountKey(ACCOUNTS), STOCK)
+  #orders = 0
   #changes: number[] = []
   #hours = 0
 
@@ -123,6 +133,9 @@ export class Workloads {
     F: () => (Math.random() < 0.5 ? this.#read(this.#popular()) : this.#modify()),
     transfer: () => this.#transfer(ACCOUNTS),
     'hot-transfer': () => this.#transfer(HOT_ACCOUNTS),
+    adds: () => this.#move(ACCOUNTS),
+    'hot-adds': () => this.#move(HOT_ACCOUNTS),
+    orders: () => this.#order(),
   }
 
   canRun(name: WorkloadName) {
@@ -131,7 +144,7 @@ export class Workloads {
 
   async load() {
     await loadInOrder(times(this.#records, recordKey), newRecord, this.#store.loadRecords)
-    await loadInOrder([...this.#balances.keys()], () => BALANCE, this.#store.loadAccounts)
+    await loadInOrder([...this.#balances.keys()], (key) => this.#balances.get(key)!, this.#store.loadAccounts)
     await this.#store.afterLoad?.()
   }
 
@@ -142,7 +155,7 @@ export class Workloads {
     if (name === 'F') this.#changes = await this.#readChanges()
     const result = await drive(this.calls[name])
     if (name === 'F' && `${await this.#readChanges()}` !== `${this.#changes}`) throw new Error('An update was lost.')
-    if (name.endsWith('transfer')) {
+    if (/transfer|adds|orders/.test(name)) {
       const found = new Map(await this.#store.balances())
       for (const [key, balance] of this.#balances) {
         if (found.get(key) !== balance) throw new Error(`${key} holds ${found.get(key)} instead of ${balance}.`)
@@ -192,26 +205,46 @@ export class Workloads {
   }
 
   async #transfer(accounts: number) {
-    const first = below(accounts)
-    const [from, to] = [accountKey(first), accountKey((first + 1 + below(accounts - 1)) % accounts)]
+    const [from, to] = pairAmong(accounts)
     let amount = 0
     await this.#store.transfer([from, to], ([source, target]) => {
       amount = Math.min(source, 1 + below(10))
       return [source - amount, target + amount]
     })
-    this.#balances.set(from, this.#balances.get(from)! - amount)
-    this.#balances.set(to, this.#balances.get(to)! + amount)
+    this.#book(from, -amount)
+    this.#book(to, amount)
   }
+
+  async #move(accounts: number) {
+    const [[from, to], amount] = [pairAmong(accounts), 1 + below(10)]
+    await this.#store.move([from, to], amount)
+    this.#book(from, -amount)
+    this.#book(to, amount)
+  }
+
+  async #order() {
+    await this.#store.order(accountKey(ACCOUNTS), keyAt('order', fractionOf(this.#orders++)))
+    this.#book(accountKey(ACCOUNTS), -1)
+  }
+
+  #book(key: string, amount: number) {
+    this.#balances.set(key, this.#balances.get(key)! + amount)
+  }
+}
+
+function pairAmong(accounts: number): Pair<string> {
+  const first = below(accounts)
+  return [accountKey(first), accountKey((first + 1 + below(accounts - 1)) % accounts)]
 }
 
 async function loadInOrder<Value>(
   keys: string[],
-  newValue: () => Value,
+  newValue: (key: string) => Value,
   write: (entries: [string, Value][]) => unknown,
 ) {
   keys.sort()
   const chain = async () => {
-    while (keys.length > 0) await write(keys.splice(0, 100).map((key) => [key, newValue()]))
+    while (keys.length > 0) await write(keys.splice(0, 100).map((key) => [key, newValue(key)]))
   }
   await Promise.all(times(8, chain))
 }
