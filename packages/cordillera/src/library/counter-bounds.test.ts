@@ -51,24 +51,25 @@ describe.each(FORMS)('a bound in %s', (_, write) => {
     expect(await contentOf(db)).toEqual({ '!s!n': '3', '!s!z': '1' })
   })
 
-  it.each([{ min: 0.5 }, { max: '1' }, { min: null }, { max: 2 ** 52 }, { min: Number.NaN }, { min: 2, max: 1 }])(
-    'is refused as %o',
-    async (bounds) => {
-      const db = opened()
-      expect([await codeOf(write(db, 1, bounds)), await contentOf(db)]).toEqual(['BAD_REQUEST', {}])
-    },
-  )
+  it.each([
+    { min: 0.5 },
+    { max: '1' },
+    { min: null },
+    { min: undefined },
+    { max: 2 ** 52 },
+    { min: Number.NaN },
+    { min: 2, max: 1 },
+  ])('is refused as %o', async (bounds) => {
+    const db = opened()
+    expect([await codeOf(write(db, 1, bounds)), await contentOf(db)]).toEqual(['BAD_REQUEST', {}])
+  })
 })
 
 it('a batch or transaction holds each bound for its own sum', async () => {
   const db = opened()
   const small = fc.integer({ min: -4, max: 4 })
-  const bound = (sign: number) =>
-    fc.option(
-      fc.integer({ min: 0, max: 6 }).map((n) => sign * n),
-      { nil: undefined },
-    )
-  const additions = fc.array(fc.record({ by: small, min: bound(-1), max: bound(1) }), { minLength: 2, maxLength: 4 })
+  const addition = { by: small, min: fc.integer({ min: -6, max: 0 }), max: fc.nat(6) }
+  const additions = fc.array(fc.record(addition, { requiredKeys: ['by'] }), { minLength: 2, maxLength: 4 })
   const matchesModel = fc.asyncProperty(
     small,
     additions,
