@@ -2,6 +2,8 @@ import type { Mutant } from './mutant.js'
 
 const ROUTER = 'packages/router/src/'
 const APPLY = 'packages/ranges/src/apply/apply-transaction.ts'
+const SHARED = 'packages/ranges/src/apply/shared-addition.ts'
+const QUEUE = 'packages/replicas/src/key-reservation-table.ts'
 const COUNTER = 'packages/ranges/src/data/counter.ts'
 const test = 'packages/simulation-tests/src/scenarios/counters.test'
 const profile = 'counters'
@@ -17,6 +19,25 @@ const bounded = {
   row: 'rule: an addition fails exactly if its sum is beyond a bound',
   test,
   title: 'fails as a whole beyond',
+}
+const escrow = {
+  row: 'rule: an addition shares a key only if no order and no abort can break a bound',
+  file: SHARED,
+  test: 'packages/ranges/src/apply/apply-additions.test',
+  title: 'keep out one that could break',
+}
+const ordered = {
+  row: 'rule: shared additions take effect in version order, each on the sum before it',
+  file: APPLY,
+  test: escrow.test,
+  title: 'in the order of their versions',
+  profile,
+}
+const fair = {
+  row: 'rule: callers on a busy counter wait in order',
+  file: QUEUE,
+  test: 'packages/simulation-tests/src/scenarios/busy-counters',
+  title: 'the counters in two ranges',
 }
 const neverConflicts = {
   row: 'rule: an addition conflicts only if its transaction has read the key',
@@ -158,8 +179,8 @@ export const counterMutants: readonly Mutant[] = [
   {
     name: 'addition-loses-to-a-reservation',
     row: neverConflicts.row,
-    file: `${ROUTER}dispatch/range-batch.ts`,
-    find: ' && !payload.mutations.some(isUnconditionalAdd)',
+    file: 'packages/ranges/src/commands/transaction-command.ts',
+    find: ' && !mutations.some(isUnconditionalAdd)',
     put: '',
     test,
     title: 'waits for the reservation',
@@ -179,19 +200,77 @@ export const counterMutants: readonly Mutant[] = [
     put: "'put' ? undefined : undefined",
   },
   {
-    name: 'counter-turns-without-reservations',
-    row: 'rule: callers on a busy counter wait in order',
-    file: `${ROUTER}commit/counter-committer.ts`,
-    find: 'if (isContended && ',
-    put: 'if (false && ',
-    test: 'packages/simulation-tests/src/scenarios/busy-counters',
+    name: 'escrow-counts-on-a-deposit',
+    ...escrow,
+    find: 'else highest += addition.by',
+    put: 'else lowest = highest += addition.by',
+    profile,
   },
+  { name: 'escrow-ignores-floors', ...escrow, find: 'lowest + Math.max(by, 0) >= min', put: 'true', profile },
+  { name: 'escrow-ignores-ceilings', ...escrow, find: 'highest + Math.min(by, 0) <= max', put: 'true', profile },
+  {
+    name: 'escrow-overflows',
+    ...escrow,
+    find: 'if (!isCounter(lowest) || !isCounter(highest)) return false',
+    put: 'if (!isCounter(base)) return false',
+  },
+  { name: 'shared-base-stays', ...ordered, find: 'view.metadata.transactions.rebase(mutation.key, sum)', put: '' },
+  {
+    name: 'group-overtakes-additions',
+    ...ordered,
+    find: '    if (isShared(mutation)) {\n      const [transaction',
+    put: '    if (false) {\n      const [transaction',
+  },
+  {
+    name: 'shared-sum-loses-its-expiry',
+    ...ordered,
+    profile,
+    find: 'base, guard: guardedBy({ expiresAt: old.expiresAt }).guard',
+    put: 'base',
+  },
+  {
+    name: 'put-joins-additions',
+    ...ordered,
+    row: 'rule: the intents of a key are all additions or none',
+    find: ' && !isShared(held[0]?.mutation)',
+    put: '',
+    title: 'share with no other kind',
+  },
+  {
+    name: 'additions-share-too-early',
+    row: '46: an old release meets a new log entry',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
+    find: ' && block.protocol >= Protocol.sharedAdditions',
+    put: '',
+    test: escrow.test,
+    title: 'do not share a counter',
+  },
+  {
+    name: 'reader-sees-one-addition',
+    row: 'rule: a reader adds up the additions that have committed',
+    file: 'packages/replicas/src/reads/transaction-outcome-cache.ts',
+    find: 'sums.get(key) ?? mutation.base',
+    put: 'mutation.base',
+    test,
+    title: 'a reader adds up',
+    profile,
+  },
+  {
+    name: 'reader-counts-an-addition-twice',
+    row: 'rule: a reader adds up the additions that have committed',
+    file: 'packages/replicas/src/reads/transaction-outcome-cache.ts',
+    find: ' && !added?.has(intent)',
+    put: '',
+    test,
+    title: 'a reader adds up',
+  },
+  { name: 'additions-overtake-a-waiter', ...fair, find: ' ?? written.find(isBehind)?.key', put: '' },
   {
     name: 'lock-step-leaves-its-place-occupied',
     row: 'rule: callers on a busy counter wait in order',
     file: 'packages/replicas/src/key-reservation-table.ts',
-    find: 'isLock && row > 0',
-    put: 'isLock && row < 0',
+    find: 'isLock ? this.#takePlace(session, command.sequence, nowMs) : ofBlock',
+    put: 'ofBlock',
     test: 'packages/replicas/src/key-reservation-table',
     title: 'keeps the place of each lock step',
   },

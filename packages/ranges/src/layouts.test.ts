@@ -108,7 +108,8 @@ function layouts(protocol: number): string[] {
     metadata,
     versionOf: () => 0,
     endOf: () => 0,
-    modifiedOf: () => undefined,
+    modifiedOf: (key: string) =>
+      key === 's' ? { version: 1, value: Buffer.from('40'), expiresAt: 2 ** 40 } : undefined,
     valueHeaderOf: () => undefined,
     idempotencyRecordOf: () => undefined,
   }
@@ -158,6 +159,15 @@ function layouts(protocol: number): string[] {
       return entry((block, n) => block.transact(n, 'n', { step: 'group', mutations }))
     }),
     line('recall bound', () => entry((block, n) => block.transact(n, 'k', { step: 'recall', outOfBoundsAt: 1 }))),
+    ...(['lock', 'group'] as const).map((step) =>
+      line(`shared ${step}`, () => {
+        const mutations = [{ kind: 'add', key: 's', by: -7, min: 0 }] as const
+        const lock = { begunAfter: 5, primaryKey: 's', mutations, secondaryKeys: [] }
+        return entry((block, n) =>
+          block.transact(n, 's', { step, transaction: { ...session, sequence: n }, ...lock }, { before: 2 ** 40 }),
+        )
+      }),
+    ),
   ]
 }
 

@@ -1,4 +1,4 @@
-import { type Key, keyAfter } from '@cordillera/base'
+import { type Key, keyAfter, PROTOCOL_NEWEST } from '@cordillera/base'
 import {
   decodeWriteBlock,
   OUTCOME_ABORTED,
@@ -10,7 +10,7 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
-import { beforeEach, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { KeyReservationTable } from './key-reservation-table.js'
 import type { ReplyTo } from './pending-proposals.js'
 
@@ -19,16 +19,19 @@ let nowMs: number
 let reservations: KeyReservationTable
 let range: { epochVersion: number; transactions: TransactionTable; hasUnproposedWrites: boolean }
 let logged: Key[]
+/** Makes the log answer as if intents were in the way. */
+let isLocked: boolean
 beforeEach(() => {
   nowMs = 0
   reservations = new KeyReservationTable({ now: () => nowMs })
   range = { epochVersion: 1, transactions: new TransactionTable(), hasUnproposedWrites: false }
   logged = []
+  isLocked = false
 })
 
 /** A string stands for a delete of that key. */
 function send(nodeId: number, ...commands: (Key | TransactionStep)[]): readonly number[] {
-  const builder = new WriteBlockBuilder(1, { nodeId, incarnation: 1 })
+  const builder = new WriteBlockBuilder(1, { nodeId, incarnation: 1 }, 64, PROTOCOL_NEWEST)
   for (const [i, command] of commands.entries()) {
     if (typeof command === 'string') builder.delete(i + 1, command)
     else builder.transact(command.step === 'lock' ? command.transaction.sequence : i + 1, 'step', command)
@@ -38,9 +41,10 @@ function send(nodeId: number, ...commands: (Key | TransactionStep)[]): readonly 
   const reply: ReplyTo = (answer) => {
     if (answer.kind === 'written') outcomes = answer.outcomes
   }
-  const write = ({ block, count }: WriteRequest, done: ReplyTo): void => {
-    logged.push(...decodeWriteBlock(block).commands.map(({ key }) => key))
-    done({ kind: 'written', outcomes: new Array<number>(count).fill(LOGGED) })
+  const write = (passed: WriteRequest, done: ReplyTo): void => {
+    logged.push(...decodeWriteBlock(passed.block).commands.map(({ key }) => key))
+    const all = new Array<number>(passed.count).fill(isLocked ? OUTCOME_LOCKED : LOGGED)
+    done({ kind: 'written', outcomes: reservations.onLocked(range, passed, all, reservations.nextPosition()) })
   }
   if (reservations.mayConcern(request)) reservations.filter(range, request, reply, write)
   else write(request, reply)
@@ -135,4 +139,37 @@ it('answers a reservation only after earlier writes and intents', () => {
   range.transactions.removeIntent(intent)
   range.hasUnproposedWrites = true
   expect(reserve(1)).toBe(LOGGED)
+})
+
+describe('on a counter that additions share', () => {
+  const add = (by = 1, min?: number) => ({ step: 'group', mutations: [{ kind: 'add', key: 'k', by, min }] }) as const
+  const mutation = { kind: 'add', key: 'k', by: -1, base: 1 } as const
+  const transaction = { nodeId: 9, incarnation: 1, sequence: 1 }
+
+  beforeEach(() =>
+    range.transactions.addIntent({ transaction, primaryKey: 'k', mutation, since: 1, version: 0, isClosed: false }),
+  )
+
+  function block(nodeId: number, command: Key | TransactionStep): void {
+    isLocked = true
+    for (let poll = 0; poll < 2; poll++) expect(send(nodeId, command)).toEqual([OUTCOME_RESERVED])
+    isLocked = false
+  }
+
+  it.each(['k', add(-1, 0)])('later additions wait until %j has had the key alone', (command) => {
+    block(1, command)
+    expect([...send(2, add()), ...send(3, 'other')]).toEqual([OUTCOME_RESERVED, LOGGED])
+    expect([...send(1, command), ...send(2, add())]).toEqual([LOGGED, LOGGED])
+  })
+
+  it('a blocked addition holds up a later delete, but no other addition', () => {
+    block(1, add())
+    expect([...send(2, 'k'), ...send(3, add())]).toEqual([OUTCOME_RESERVED, LOGGED])
+    expect([...send(1, add()), ...send(2, 'k')]).toEqual([LOGGED, LOGGED])
+  })
+
+  it('nobody waits for a transaction that runs again instead of asking again', () => {
+    block(1, { step: 'group', mutations: [{ kind: 'delete', key: 'k', guard: { notAfter: 5 } }] })
+    expect(send(2, add())).toEqual([LOGGED])
+  })
 })

@@ -1,4 +1,4 @@
-import type { Clock, Key, NodeId, RangeId } from '@cordillera/base'
+import { type Clock, type Key, type NodeId, Protocol, type RangeId } from '@cordillera/base'
 import {
   blockProtocol,
   type Command,
@@ -6,8 +6,13 @@ import {
   type DedupSessionId,
   decodeWriteBlock,
   holdsReservationStep,
+  isAdd,
   isModify,
+  isShared,
   type KeySpan,
+  type Mutation,
+  mayRunAgain,
+  mayShareKey,
   OUTCOME_ABORTED,
   OUTCOME_LOCKED,
   OUTCOME_RESERVED,
@@ -73,9 +78,14 @@ interface WriterPlace {
   readonly sinceMs: number
   /** False until it has asked again. Many never do, so reservations do not wait for those. */
   readonly isPolling: boolean
+  /** Set once intents on a counter have blocked it. Later writes of that key then wait for it. */
+  readonly counter?: { readonly key: Key; readonly mayShare: boolean } | undefined
 }
 
-/** A lock step, or the other writes of one block, that a reservation has turned away. */
+/** The first positions that wait for a counter: of any write, and of one that needs the key alone. */
+type CounterQueues = Map<Key, { any: number; alone: number }>
+
+/** A lock step, or the other writes of one block, that was turned away or blocked on a counter. */
 interface BlockedWriter extends WriterPlace {
   readonly rangeId: RangeId
   /** The first key that was in the way. */
@@ -92,7 +102,8 @@ export interface ReservedRange {
 /**
  * Lets a transaction that keeps losing conflicts commit, by keeping other writers off its keys.
  *
- * Reservations and blocked writes poll, and are served in order of arrival. All of this lives in
+ * Reservations and blocked writes poll, and are served in order of arrival. So are the writes that
+ * intents block on a counter, which a stream of additions would otherwise starve. All of this lives in
  * the memory of the leader's store. It only decides when a write is proposed, never what it does,
  * so it may be lost at any time. See `ranges/decisions/0003-transactions.md`.
  */
@@ -106,6 +117,11 @@ export class KeyReservationTable {
 
   constructor(clock: Pick<Clock, 'now'>) {
     this.#clock = clock
+  }
+
+  /** Call as a write arrives, so that it has a position if intents block it later. */
+  nextPosition(): number {
+    return ++this.#lastPosition
   }
 
   /** False if the request can bypass {@link filter}. */
@@ -127,28 +143,69 @@ export class KeyReservationTable {
   ): void {
     const block = decodeWriteBlock(request.block)
     // Applying a block of another epoch refuses it, which corrects the router.
-    const answers = block.epochVersion === range.epochVersion ? this.#answer(range, request.rangeId, block) : []
+    const answers = block.epochVersion === range.epochVersion ? this.#answer(range, request, block) : []
     const rest = block.commands.filter((_, row) => answers[row] === undefined)
     const replyWith = (outcomes: readonly OutcomeCode[]): void => {
       let next = 0
-      reply({ kind: 'written', outcomes: answers.map((answer) => answer ?? outcomes[next++]!) })
+      const all = block.commands.map((_, row) => answers[row] ?? outcomes[next++]!)
+      for (const [row, { sequence }] of this.#writers.size > 0 ? block.commands.entries() : [])
+        if (all[row] !== OUTCOME_LOCKED && all[row] !== OUTCOME_RESERVED)
+          this.#writers.delete(idOf(block.session, sequence))
+      reply({ kind: 'written', outcomes: all })
     }
-    if (rest.length === block.count) write(request, reply)
+    const onAnswer: ReplyTo = (answer) => (answer.kind === 'written' ? replyWith(answer.outcomes) : reply(answer))
+    if (rest.length === block.count) write(request, onAnswer)
     else if (rest.length === 0) replyWith([])
-    else {
-      const smaller = { ...request, count: rest.length, block: encode(block, rest, blockProtocol(request.block)) }
-      write(smaller, (answer) => (answer.kind === 'written' ? replyWith(answer.outcomes) : reply(answer)))
-    }
+    else write({ ...request, count: rest.length, block: encode(block, rest, blockProtocol(request.block)) }, onAnswer)
+  }
+
+  /**
+   * Queues the writes that intents have blocked on a counter. Returns their outcomes, in which
+   * shared additions count as a reservation, because luck cannot beat them either.
+   */
+  onLocked(
+    { transactions }: Pick<ReservedRange, 'transactions'>,
+    request: WriteRequest,
+    outcomes: readonly OutcomeCode[],
+    position: number,
+  ): OutcomeCode[] {
+    const { session, commands } = decodeWriteBlock(request.block)
+    const nowMs = this.#clock.now()
+    let isFirst = true
+    return commands.map((command, row) => {
+      const outcome = outcomes[row]!
+      if (outcome !== OUTCOME_LOCKED) return outcome
+      const isLock = isLockStep(command)
+      const hasPlace = (isLock || isFirst) && this.#writers.size < WRITERS_MAX
+      isFirst &&= isLock
+      const written = writtenBy(command)
+      const isSharedKey = ({ key }: Mutation): boolean => isShared(transactions.intentsOf(key)[0]?.mutation)
+      const blocked = written.find(
+        (one) => isSharedKey(one) || (isAdd(one) && transactions.intentsOf(one.key).length > 0),
+      )
+      if (blocked === undefined) return outcome
+      const { key } = blocked
+      if (hasPlace && !mayRunAgain(written)) {
+        const id = idOf(session, command.sequence)
+        const place = this.#takePlace(session, command.sequence, nowMs, position)
+        const counter = { key, mayShare: sharesKeys(request) && mayShareKey(transactions.intentsOf(key), blocked) }
+        this.#writers.set(id, { ...place, counter, rangeId: request.rangeId, key, untilMs: nowMs + SILENCE_MS })
+      }
+      return isSharedKey(blocked) ? OUTCOME_RESERVED : outcome
+    })
   }
 
   /** Returns undefined for each command that goes to the log. */
-  #answer(range: ReservedRange, rangeId: RangeId, { session, commands }: WriteBlock): (OutcomeCode | undefined)[] {
+  #answer(range: ReservedRange, request: WriteRequest, { session, commands }: WriteBlock): (OutcomeCode | undefined)[] {
+    const { rangeId } = request
+    const queues = this.#counterQueuesOf(rangeId)
     const nowMs = this.#clock.now()
     // A router repeats only the blocked commands, so the first of them identifies the retry.
-    const ofBlock = this.#takePlace(session, commands[0]?.sequence ?? 0, nowMs)
+    const first = commands.find((command) => !isLockStep(command))
+    const ofBlock = this.#takePlace(session, first?.sequence ?? 0, nowMs)
     let isWaiting = false
     let { hasUnproposedWrites } = range
-    return commands.map((command, row) => {
+    return commands.map((command) => {
       const step = command.kind === 'transaction' ? command.step : undefined
       const id = step !== undefined && 'ticket' in step ? idOf(session, step.ticket) : undefined
       const own =
@@ -171,39 +228,56 @@ export class KeyReservationTable {
       const isHolder = own?.isHeld === true
       // A coordinator repeats each lock step by itself, in whichever block is next.
       const isLock = step?.step === 'lock'
-      const place = isLock && row > 0 ? this.#takePlace(session, command.sequence, nowMs) : ofBlock
+      const place = isLock ? this.#takePlace(session, command.sequence, nowMs) : ofBlock
       // Without a position, a write could wait forever.
       const mayWait = nowMs - place.sinceMs < WRITE_WAIT_MS_MAX && this.#writers.size < WRITERS_MAX
-      const key = mayWait && !isHolder ? this.#findReserved(rangeId, command, place.position) : undefined
+      const written = mayWait && !isHolder ? writtenBy(command) : []
+      const isBehind = (mutation: Mutation): boolean => {
+        const queue = queues.get(mutation.key)
+        return (
+          queue !== undefined &&
+          (sharesKeys(request) && mayShareKey([], mutation) ? queue.alone : queue.any) < place.position
+        )
+      }
+      const key = this.#findReserved(rangeId, written, place.position) ?? written.find(isBehind)?.key
+      const untilMs = nowMs + SILENCE_MS
       if (key === undefined) {
+        // On a counter, it keeps its place until the answer, because intents may block it again.
+        const kept = place.isPolling ? (place.counter ?? written.find(isAdd))?.key : undefined
+        if (kept !== undefined && (isLock || command === first))
+          this.#writers.set(idOf(session, command.sequence), { rangeId, key: kept, untilMs, ...place })
         if (isHolder && step?.step === 'group') this.#remove(own)
         hasUnproposedWrites = true
         return undefined
       }
-      if (isLock || !isWaiting)
-        this.#writers.set(idOf(session, command.sequence), { rangeId, key, untilMs: nowMs + SILENCE_MS, ...place })
+      if (isLock || !isWaiting) this.#writers.set(idOf(session, command.sequence), { rangeId, key, untilMs, ...place })
       isWaiting ||= !isLock
       return OUTCOME_RESERVED
     })
   }
 
   /** Takes a writer out of the queue, and returns its place. A new one gets the last place. */
-  #takePlace(session: DedupSessionId, sequence: number, nowMs: number): WriterPlace {
+  #takePlace(session: DedupSessionId, sequence: number, nowMs: number, position = this.nextPosition()): WriterPlace {
     const id = idOf(session, sequence)
     const waited = this.#writers.get(id)
-    if (waited === undefined) return { position: ++this.#lastPosition, sinceMs: nowMs, isPolling: false }
+    if (waited === undefined) return { position, sinceMs: nowMs, isPolling: false }
     this.#writers.delete(id)
-    return { position: waited.position, sinceMs: waited.sinceMs, isPolling: true }
+    return { position: waited.position, sinceMs: waited.sinceMs, isPolling: true, counter: waited.counter }
   }
 
-  /** Returns a key of the command that is held, or requested from an earlier position. */
-  #findReserved(rangeId: RangeId, command: Command, position: number): Key | undefined {
-    const written =
-      command.kind !== 'transaction' || isModify(command.step)
-        ? [command]
-        : 'mutations' in command.step
-          ? command.step.mutations
-          : []
+  #counterQueuesOf(rangeId: RangeId): CounterQueues {
+    const queues: CounterQueues = new Map()
+    for (const { counter, position, isPolling, rangeId: ofWriter } of this.#writers.values()) {
+      if (counter === undefined || !isPolling || ofWriter !== rangeId) continue
+      const queue = queues.getOrInsert(counter.key, { any: position, alone: Number.POSITIVE_INFINITY })
+      queue.any = Math.min(queue.any, position)
+      if (!counter.mayShare) queue.alone = Math.min(queue.alone, position)
+    }
+    return queues
+  }
+
+  /** Returns a written key that is held, or requested from an earlier position. */
+  #findReserved(rangeId: RangeId, written: readonly Mutation[], position: number): Key | undefined {
     for (const reservation of this.#reservations) {
       if (reservation.rangeId !== rangeId || (!reservation.isHeld && reservation.position > position)) continue
       for (const { key } of written) if (spanAt(reservation.spans, key) !== undefined) return key
@@ -224,7 +298,7 @@ export class KeyReservationTable {
     if (!hasRoom(this.#reservations, bytes, 1) || !hasRoom(ofNode, bytes, NODE_FRACTION)) return OUTCOME_ABORTED
     if (ofNode.filter((reservation) => overlap(reservation.spans, spans)).length >= OVERLAPPING_PER_NODE_MAX)
       return OUTCOME_LOCKED
-    const position = ++this.#lastPosition
+    const position = this.nextPosition()
     const reservation = {
       id: idOf(session, ticket),
       nodeId,
@@ -269,6 +343,20 @@ export class KeyReservationTable {
       this.#writers.delete(id)
     }
   }
+}
+
+/** A write of one key needs it alone, like a delete. */
+function writtenBy(command: Command): readonly Mutation[] {
+  if (command.kind !== 'transaction' || isModify(command.step)) return [{ kind: 'delete', key: command.key }]
+  return 'mutations' in command.step ? command.step.mutations : []
+}
+
+function isLockStep(command: Command): boolean {
+  return command.kind === 'transaction' && command.step.step === 'lock'
+}
+
+function sharesKeys({ block }: WriteRequest): boolean {
+  return blockProtocol(block) >= Protocol.sharedAdditions
 }
 
 function idOf({ nodeId, incarnation }: DedupSessionId, number: number): string {

@@ -8,7 +8,7 @@ import {
   SYSTEM_RANGE_ID,
   spanContains,
 } from '@cordillera/ranges'
-import type { GetsRequest, RangeRequest, RefusedReply, TermsRequest, WriteRequest } from '@cordillera/rpc'
+import type { GetsRequest, RangeReply, RangeRequest, RefusedReply, TermsRequest, WriteRequest } from '@cordillera/rpc'
 import { answerTimestamps, type LeadershipCheck } from '@cordillera/timestamps'
 import { checkProposal } from './check-proposal.js'
 import type { ReplicaContext } from './context.js'
@@ -139,14 +139,16 @@ export class ReplicaRequestHandler {
       reply(replica.refused('epoch-mismatch'))
       return
     }
+    const position = replica.shared.reservations.nextPosition()
     if (this.#meetsOnlyClosedIntents(request)) {
-      reply({ kind: 'written', outcomes: new Array<number>(request.count).fill(OUTCOME_LOCKED) })
+      reply(this.#locked(request, new Array<number>(request.count).fill(OUTCOME_LOCKED), position))
       return
     }
     let isAnswered = false
     const done: ReplyTo = (answer) => {
       isAnswered = true
-      reply(answer)
+      const isLocked = answer.kind === 'written' && answer.outcomes.includes(OUTCOME_LOCKED)
+      reply(isLocked ? this.#locked(request, answer.outcomes, position) : answer)
     }
     const block: PendingBlock = { block: request.block, count: request.count, reply: done }
     const first = replica.shared.piggybacked.onArrived(request)
@@ -158,6 +160,11 @@ export class ReplicaRequestHandler {
       replica.onFailed(error)
       if (!isAnswered) reply({ kind: 'unknown' })
     }
+  }
+
+  #locked(request: WriteRequest, outcomes: readonly number[], position: number): RangeReply {
+    const { state, shared } = this.#replica
+    return { kind: 'written', outcomes: shared.reservations.onLocked(state.metadata, request, outcomes, position) }
   }
 
   /** Blocked writers poll. Answering them here saves a log entry per poll. */

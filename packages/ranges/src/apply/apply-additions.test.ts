@@ -7,6 +7,7 @@ import {
   OUTCOME_LOCKED,
   OUTCOME_UNREADABLE,
   outcomeKind,
+  outOfBoundsAtOutcome,
 } from '../commands/outcome.js'
 import type { Mutation, TransactionStep } from '../commands/transaction-command.js'
 import { checkWriteBlock, conditionsOf, holdsPut, joinBlocks, WriteBlockBuilder } from '../commands/write-block.js'
@@ -34,8 +35,10 @@ function blockOf(steps: TransactionStep[], first = 1, guard?: WriteGuard, protoc
 
 class TestRange {
   metadata = new RangeMetadata()
+  readonly history: [version: number, value: string][] = []
   readonly data = new Map<string, { version: number; value: Uint8Array; expiresAt?: number | undefined }>()
   #sequence = 1
+  protocol: number = Protocol.addInBatches
 
   constructor(value?: string, expiresAt?: number, version = 5) {
     if (value !== undefined) this.data.set('c', { version, value: Buffer.from(value), expiresAt })
@@ -48,7 +51,7 @@ class TestRange {
 
   /** Applies the steps in one entry, and returns their outcomes. */
   apply(at: number, steps: TransactionStep[], guard?: WriteGuard) {
-    const block = blockOf(steps, this.#sequence, guard)
+    const block = blockOf(steps, this.#sequence, guard, this.protocol)
     this.#sequence += steps.length
     checkWriteBlock(block)
     const view = {
@@ -62,8 +65,9 @@ class TestRange {
     }
     const { writes, results } = applyEntry(view, joinBlocks(0, at, [block]))
     for (const { key, version, value, expiresAt } of writes) this.data.set(key, { version, value: value!, expiresAt })
+    for (const { key, version, value } of writes) if (key === 'c') this.history.push([version, String(value)])
     // Every intent must survive a restart.
-    this.metadata = RangeMetadata.decode(this.metadata.encode(Protocol.addInBatches))
+    this.metadata = RangeMetadata.decode(this.metadata.encode(this.protocol))
     return results[0]!.kind === 'applied' ? results[0]!.outcomes : []
   }
 }
@@ -141,5 +145,89 @@ describe('an addition in a lock step', () => {
     range.apply(100, [lock(add('c', 2, { ttlMs: 1 }))])
     range.apply(200, [commit])
     expect(range.counter).toEqual({ version: 200, value: '2', expiresAt: 1_200 })
+  })
+})
+
+describe('additions that share a key', () => {
+  const idOf = (sequence: number) => ({ ...session, nodeId: 8, sequence })
+  /** The lock step of another range's transaction. */
+  const hold = (sequence: number, mutation: Mutation) =>
+    ({ ...lock(mutation), primaryKey: 'elsewhere', transaction: idOf(sequence) }) as TransactionStep
+  const end = (sequence: number, version: number): TransactionStep => {
+    return { step: 'resolve', transaction: idOf(sequence), version, keys: ['c'] }
+  }
+  const rangeWith = (...args: ConstructorParameters<typeof TestRange>) =>
+    Object.assign(new TestRange(...args), { protocol: Protocol.sharedAdditions })
+
+  it('take effect in the order of their versions, without those that abort', () => {
+    const range = rangeWith('40', 9_000)
+    const fence = { before: 9_000 }
+    const holds = [hold(1, add('c', 1)), hold(2, add('c', 20)), hold(3, add('c', 300))]
+    expect(range.apply(100, holds, fence)).toEqual([100, 101, 102])
+    expect(range.apply(115, [group(add('c', -4), put('d', 'x'))])).toEqual([115])
+    range.apply(130, [end(1, 120), end(3, 0)])
+    expect([range.history, range.data.get('d')!.version]).toEqual([[], 115])
+    range.apply(140, [end(2, 110)])
+    expect(range.history).toEqual([
+      [110, '60'],
+      [115, '56'],
+      [120, '57'],
+    ])
+    expect([range.counter!.expiresAt, range.metadata.transactions.isEmpty]).toEqual([9_000, true])
+  })
+
+  it.each([
+    ['its floor if the other commits', add('c', -3), add('c', -3, { min: 0 })],
+    ['its floor if the other aborts', add('c', 3), add('c', -6, { min: 0 })],
+    ["the other's floor", add('c', -3, { min: 0 }), add('c', -3)],
+    ['its ceiling', add('c', 3), add('c', 3, { max: 10 })],
+    ["the other's ceiling", add('c', 3, { max: 10 }), add('c', 3)],
+    ['the limit of a counter', add('c', COUNTER_BOUND - 9), add('c', 4)],
+  ])('keep out one that could break %s', (_, first, second) => {
+    for (const step of [hold(2, second), group(second)]) {
+      const range = rangeWith('5')
+      expect(range.apply(100, [hold(1, first), step])).toEqual([100, OUTCOME_LOCKED])
+    }
+  })
+
+  it('admit those that reach a bound exactly, or that start beyond it', () => {
+    const adds = [add('c', -2, { min: 0 }), add('c', -3, { min: 0 }), add('c', 4, { min: 4, max: 9 })]
+    expect(
+      rangeWith('5').apply(
+        100,
+        adds.map((one, i) => hold(i + 1, one)),
+      ),
+    ).toEqual([100, 101, 102])
+  })
+
+  it.each([
+    [0, 130],
+    [110, outOfBoundsAtOutcome(0)],
+  ])('give a waiting one its verdict only once the other has ended at %i', (version, outcome) => {
+    const range = rangeWith('1')
+    const take = add('c', -1, { min: 0 })
+    expect(range.apply(100, [hold(1, take), group(take), hold(3, add('c', 9))])).toEqual([
+      100,
+      OUTCOME_LOCKED,
+      OUTCOME_LOCKED,
+    ])
+    range.apply(120, [end(1, version)])
+    expect([range.apply(130, [group(take)]), range.counter!.value]).toEqual([[outcome], '0'])
+  })
+
+  it('share with no other kind of write', () => {
+    const rivals = [put('c', '0'), add('c', 1, { guard: { ifVersion: 5 } })].map((one) => hold(2, one))
+    for (const rival of rivals) {
+      expect(rangeWith('5').apply(100, [hold(1, add('c', 1)), rival])).toEqual([100, OUTCOME_LOCKED])
+      expect(rangeWith('5').apply(100, [rival, hold(1, add('c', 1))])).toEqual([100, OUTCOME_LOCKED])
+    }
+  })
+
+  it.each([
+    ['is absent', rangeWith()],
+    ['has expired', rangeWith('5', 50)],
+    ['is written in protocol 2', new TestRange('5')],
+  ])('do not share a counter that %s', (_, range) => {
+    expect(range.apply(100, [hold(1, add('c', 1)), hold(2, add('c', 1))])).toEqual([100, OUTCOME_LOCKED])
   })
 })

@@ -5,7 +5,9 @@ import {
   type Intent,
   isExpired,
   isSameTransaction,
+  isShared,
   type Mutation,
+  putOfSum,
   type ScanOverrides,
   type ScanPlan,
   type Span,
@@ -125,12 +127,24 @@ export function isChanging(table: TransactionTable, keys: readonly Key[]): boole
 export function seenThrough(intents: readonly Intent[], outcomes: TransactionOutcomeCache, at: Version): ScanOverrides {
   const versions = new Map<Key, Version>()
   const seen = new Map<Key, VersionedValue | undefined>()
+  // A read may name a key twice, but each addition counts once.
+  let added: Set<Intent> | undefined
+  let sums: Map<Key, number> | undefined
   for (const intent of intents) {
-    const { key } = intent.mutation
+    const { mutation } = intent
+    const { key } = mutation
     const version = outcomes.versionOf(intent)
-    if (version <= (versions.get(key) ?? 0)) continue
-    versions.set(key, version)
-    seen.set(key, writtenBy(intent.mutation, version, at))
+    const latest = versions.get(key) ?? 0
+    if (version > latest) versions.set(key, version)
+    if (!isShared(mutation)) {
+      if (version > latest) seen.set(key, writtenBy(mutation, version, at))
+    } else if (version > 0 && !added?.has(intent)) {
+      added = (added ?? new Set<Intent>()).add(intent)
+      sums ??= new Map()
+      const sum = (sums.get(key) ?? mutation.base) + mutation.by
+      sums.set(key, sum)
+      seen.set(key, writtenBy(putOfSum(mutation, sum), Math.max(version, latest), at))
+    }
   }
   return seen
 }

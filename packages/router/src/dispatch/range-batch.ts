@@ -10,7 +10,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
-  isUnconditionalAdd,
+  mayRunAgain,
   needsDiskSpace,
   OUTCOME_FORGOTTEN,
   OUTCOME_LOCKED,
@@ -417,8 +417,7 @@ export function isStep(payload: WritePayload): payload is TransactionStep {
 }
 
 function isInteractive(payload: WritePayload): boolean {
-  if (!isStep(payload) || !('mutations' in payload)) return false
-  return payload.mutations[0]!.guard?.notAfter !== undefined && !payload.mutations.some(isUnconditionalAdd)
+  return isStep(payload) && 'mutations' in payload && mayRunAgain(payload.mutations)
 }
 
 export function hasValue(payload: WritePayload): boolean {

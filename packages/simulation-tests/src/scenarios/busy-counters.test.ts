@@ -14,11 +14,11 @@ const [LEFT, MIDDLE, RIGHT] = ['1', 'e', 'u'].map((key) => PREFIX + key) as [Key
 const TIMEOUT_MS = 10_000
 const CALLERS = 24
 const LOAD_MS = 1_500
-/** Far too short for callers that take turns, so their queue never empties. */
+/** Short enough that a counter in several ranges nearly always has intents. */
 const THINK_MS = 50
 const NEWCOMER_EVERY_MS = 100
 
-/** Only in the last layout do all callers take turns. In the others, most calls wait for nobody. */
+/** Only in the last layout do intents outlast their log entry, so that a rival must queue. */
 const LAYOUTS = {
   'everything in one range': { events: LEFT, counters: [LEFT, `${LEFT}b`], roundsMax: 5 },
   'the counters in one range': { events: MIDDLE, counters: [LEFT, `${LEFT}b`], roundsMax: 5 },
@@ -203,4 +203,16 @@ it('batches that create a later key without a condition do not take turns', asyn
   }
   // In turns, each caller would get about three calls through.
   expect((await runLoad(meter, [])).length).toBeGreaterThan(8 * CALLERS)
+})
+
+it.for([undefined, 60_000])('crossed counters with the time to live %s share their keys', async (ttlMs) => {
+  const meter = ({ router }: Caller, id: number) => {
+    const [from, to] = id % 2 === 0 ? [LEFT, RIGHT] : [RIGHT, LEFT]
+    const take: Mutation = { kind: 'add', key: from, by: -1, min: -1_000, ttlMs }
+    return router.transactions.write([take, { kind: 'add', key: to, by: 1, ttlMs }], deadlineMs())
+  }
+  const calls = await runLoad(meter, [])
+  expect(calls.length).toBeGreaterThan(8 * CALLERS)
+  expect(Math.max(...calls.map(({ startMs, endMs }) => endMs - startMs))).toBeLessThan(1_000)
+  expect((await countOf(LEFT)) + (await countOf(RIGHT))).toBe(0)
 })

@@ -117,7 +117,7 @@ describe.for([
 })
 
 it('a counter that expires between its lock step and the commit starts again', async () => {
-  await write([add(RIGHT, 5, 200)])
+  await write([add(LEFT, 5, 200)])
   const { stepSender } = node.router.transactions
   const send = stepSender.send.bind(stepSender)
   let commits = 0
@@ -195,4 +195,26 @@ it('a transaction whose amount came from a stale read runs again, instead of fai
     if (attempt === 1) await node.router.transactions.write([store(LEFT, '2'), store(RIGHT, '2')], deadlineMs())
   }
   expect([await settle(transact('serializable', act)), await valuesOf(LEFT)]).toEqual([2, ['0']])
+})
+
+it('a reader adds up the additions that have committed, while an earlier one is undecided', async () => {
+  await write([store(LEFT, '0'), store(RIGHT, '100')])
+  const { stepSender } = node.router.transactions
+  const send = stepSender.send.bind(stepSender)
+  const held = Promise.withResolvers<void>()
+  let locks = 0
+  vi.spyOn(stepSender, 'send').mockImplementation(async (key, step, ...rest) => {
+    if (key === LEFT && (step.step === 'lock' || step.step === 'commit') && ++locks <= 2) await held.promise
+    return send(key, step, ...rest)
+  })
+  const slow = node.router.transactions.write([add(LEFT), add(RIGHT, 1)], deadlineMs())
+  expect(await cluster.clock.runUntil(() => locks === 2, 1_000)).toBe(true)
+  await write([add(LEFT), add(RIGHT, 20)])
+  await write([add(RIGHT, 300)])
+  expect(await valuesOf(LEFT, RIGHT, RIGHT)).toEqual(['1', '420', '420'])
+  const { entries } = await settle(node.router.scan(FULL_SCAN, deadlineMs()))
+  expect(entries.map(({ value }) => String(value))).toEqual(['1', '420'])
+  held.resolve()
+  await settle(slow)
+  expect(await valuesOf(LEFT, RIGHT)).toEqual(['2', '421'])
 })
