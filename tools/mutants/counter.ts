@@ -269,7 +269,7 @@ export const counterMutants: readonly Mutant[] = [
     name: 'lock-step-leaves-its-place-occupied',
     row: 'rule: callers on a busy counter wait in order',
     file: 'packages/replicas/src/key-reservation-table.ts',
-    find: 'isLock ? this.#takePlace(session, command.sequence, nowMs) : ofBlock',
+    find: 'isLock ? this.#takePlace(session, command, nowMs) : ofBlock',
     put: 'ofBlock',
     test: 'packages/replicas/src/key-reservation-table',
     title: 'keeps the place of each lock step',

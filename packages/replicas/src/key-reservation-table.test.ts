@@ -168,6 +168,47 @@ describe('on a counter that additions share', () => {
     expect([...send(1, add()), ...send(2, 'k')]).toEqual([LOGGED, LOGGED])
   })
 
+  it('a write keeps its place on every counter that has blocked it', () => {
+    const on = (key: Key) => ({ step: 'group', mutations: [{ kind: 'add', key, by: 1 }] }) as const
+    const both = { step: 'group', mutations: ['k', 'm'].map((key) => ({ kind: 'delete', key }) as const) } as const
+    block(1, both)
+    const intent = range.transactions.intentOf('k', transaction)!
+    range.transactions.removeIntent(intent)
+    range.transactions.addIntent({ ...intent, mutation: { ...mutation, key: 'm' } })
+    block(1, both)
+    expect([...send(2, on('k')), ...send(3, on('m'))]).toEqual([OUTCOME_RESERVED, OUTCOME_RESERVED])
+  })
+
+  it('a delete that has queued keeps its place behind an exclusive intent', () => {
+    block(1, add(-1, 0))
+    for (let poll = 0; poll < 2; poll++) expect(send(2, 'k')).toEqual([OUTCOME_RESERVED])
+    send(1, add(-1, 0))
+    const intent = range.transactions.intentOf('k', transaction)!
+    range.transactions.removeIntent(intent)
+    range.transactions.addIntent({ ...intent, mutation: { kind: 'put', key: 'k', value: new Uint8Array(1) } })
+    isLocked = true
+    expect([...send(2, 'k'), ...send(3, add())]).toEqual([OUTCOME_LOCKED, OUTCOME_RESERVED])
+  })
+
+  it.each(['abort', 'resolve'] as const)('a lock step leaves the queue at the %s of its own coordinator', (step) => {
+    const own = { nodeId: 1, incarnation: 1, sequence: 11 }
+    const { mutations } = add(-1, 0)
+    const lock = {
+      step: 'lock',
+      transaction: own,
+      begunAfter: 1,
+      primaryKey: 'k',
+      mutations,
+      secondaryKeys: [],
+    } as const
+    const end = { step, transaction: own, begunAfter: 1, version: 0, keys: ['k'] }
+    isLocked = true
+    expect([...send(1, lock), ...send(1, lock)]).toEqual([OUTCOME_LOCKED, OUTCOME_LOCKED])
+    isLocked = false
+    expect([...send(2, end), ...send(3, add())]).toEqual([LOGGED, OUTCOME_RESERVED])
+    expect([...send(1, end), ...send(3, add())]).toEqual([LOGGED, LOGGED])
+  })
+
   it('nobody waits for a transaction that runs again instead of asking again', () => {
     block(1, { step: 'group', mutations: [{ kind: 'delete', key: 'k', guard: { notAfter: 5 } }] })
     expect(send(2, add())).toEqual([LOGGED])

@@ -57,6 +57,8 @@ const OVERLAPPING_PER_NODE_MAX = 2
 const SPAN_OVERHEAD_BYTES = 100
 /** Bounds the memory of the queue. Further writes ignore reservations instead of failing. */
 const WRITERS_MAX = 4_096
+/** Bounds the counters that one write waits for. Nearly a hundred short keys fit, or two long ones. */
+const COUNTER_BYTES_PER_WRITER_MAX = 10 << 10
 /** The outcome of a step that succeeds without a log entry. It is no real version. */
 const DONE: OutcomeCode = 1
 
@@ -78,9 +80,17 @@ interface WriterPlace {
   readonly sinceMs: number
   /** False until it has asked again. Many never do, so reservations do not wait for those. */
   readonly isPolling: boolean
-  /** Set once intents on a counter have blocked it. Later writes of that key then wait for it. */
-  readonly counter?: { readonly key: Key; readonly mayShare: boolean } | undefined
+  /**
+   * The counters on which it has been blocked. Later writes of those keys wait for it. It keeps them
+   * all, because it needs them at the same time.
+   */
+  readonly counters?: WantedCounters | undefined
+  /** Only for a lock step: its transaction, within the sender's session. */
+  readonly transaction?: string | undefined
 }
+
+/** Tells for each key whether the write may share it. */
+type WantedCounters = ReadonlyMap<Key, boolean>
 
 /** The first positions that wait for a counter: of any write, and of one that needs the key alone. */
 type CounterQueues = Map<Key, { any: number; alone: number }>
@@ -180,29 +190,34 @@ export class KeyReservationTable {
       isFirst &&= isLock
       const written = writtenBy(command)
       const isSharedKey = ({ key }: Mutation): boolean => isShared(transactions.intentsOf(key)[0]?.mutation)
-      const blocked = written.find(
+      const blocked = written.filter(
         (one) => isSharedKey(one) || (isAdd(one) && transactions.intentsOf(one.key).length > 0),
       )
-      if (blocked === undefined) return outcome
-      const { key } = blocked
-      if (hasPlace && !mayRunAgain(written)) {
+      if (blocked.length === 0) return outcome
+      const { key } = blocked[0]!
+      const runsAgain = mayRunAgain(written)
+      if (hasPlace && !runsAgain) {
         const id = idOf(session, command.sequence)
-        const place = this.#takePlace(session, command.sequence, nowMs, position)
-        const counter = { key, mayShare: sharesKeys(request) && mayShareKey(transactions.intentsOf(key), blocked) }
-        this.#writers.set(id, { ...place, counter, rangeId: request.rangeId, key, untilMs: nowMs + SILENCE_MS })
+        const place = this.#takePlace(session, command, nowMs, position)
+        const mayShare = (one: Mutation): boolean =>
+          sharesKeys(request) && mayShareKey(transactions.intentsOf(one.key), one)
+        const counters = withCounters(place.counters, blocked, mayShare)
+        this.#writers.set(id, { ...place, counters, rangeId: request.rangeId, key, untilMs: nowMs + SILENCE_MS })
       }
-      return isSharedKey(blocked) ? OUTCOME_RESERVED : outcome
+      // A lock step must know that intents are in its way, because it may be in a deadlock.
+      return blocked.some(isSharedKey) && (runsAgain || !isLock) ? OUTCOME_RESERVED : outcome
     })
   }
 
   /** Returns undefined for each command that goes to the log. */
   #answer(range: ReservedRange, request: WriteRequest, { session, commands }: WriteBlock): (OutcomeCode | undefined)[] {
     const { rangeId } = request
+    this.#removeAborted(session, commands)
     const queues = this.#counterQueuesOf(rangeId)
     const nowMs = this.#clock.now()
     // A router repeats only the blocked commands, so the first of them identifies the retry.
     const first = commands.find((command) => !isLockStep(command))
-    const ofBlock = this.#takePlace(session, first?.sequence ?? 0, nowMs)
+    const ofBlock = this.#takePlace(session, first, nowMs)
     let isWaiting = false
     let { hasUnproposedWrites } = range
     return commands.map((command) => {
@@ -228,50 +243,80 @@ export class KeyReservationTable {
       const isHolder = own?.isHeld === true
       // A coordinator repeats each lock step by itself, in whichever block is next.
       const isLock = step?.step === 'lock'
-      const place = isLock ? this.#takePlace(session, command.sequence, nowMs) : ofBlock
+      const place = isLock ? this.#takePlace(session, command, nowMs) : ofBlock
       // Without a position, a write could wait forever.
       const mayWait = nowMs - place.sinceMs < WRITE_WAIT_MS_MAX && this.#writers.size < WRITERS_MAX
       const written = mayWait && !isHolder ? writtenBy(command) : []
+      const mayShare = (mutation: Mutation): boolean => sharesKeys(request) && mayShareKey([], mutation)
       const isBehind = (mutation: Mutation): boolean => {
         const queue = queues.get(mutation.key)
-        return (
-          queue !== undefined &&
-          (sharesKeys(request) && mayShareKey([], mutation) ? queue.alone : queue.any) < place.position
-        )
+        return queue !== undefined && (mayShare(mutation) ? queue.alone : queue.any) < place.position
       }
       const key = this.#findReserved(rangeId, written, place.position) ?? written.find(isBehind)?.key
       const untilMs = nowMs + SILENCE_MS
       if (key === undefined) {
         // On a counter, it keeps its place until the answer, because intents may block it again.
-        const kept = place.isPolling ? (place.counter ?? written.find(isAdd))?.key : undefined
+        const kept = place.isPolling ? (place.counters?.keys().next().value ?? written.find(isAdd)?.key) : undefined
         if (kept !== undefined && (isLock || command === first))
           this.#writers.set(idOf(session, command.sequence), { rangeId, key: kept, untilMs, ...place })
         if (isHolder && step?.step === 'group') this.#remove(own)
         hasUnproposedWrites = true
         return undefined
       }
-      if (isLock || !isWaiting) this.#writers.set(idOf(session, command.sequence), { rangeId, key, untilMs, ...place })
+      if (isLock || !isWaiting) {
+        // An exclusive intent does not show that its key is a counter, but the queue does.
+        const queued = written.filter((mutation) => queues.has(mutation.key) && !mayShare(mutation))
+        const counters = withCounters(place.counters, queued, mayShare)
+        this.#writers.set(idOf(session, command.sequence), { rangeId, key, untilMs, ...place, counters })
+      }
       isWaiting ||= !isLock
       return OUTCOME_RESERVED
     })
   }
 
   /** Takes a writer out of the queue, and returns its place. A new one gets the last place. */
-  #takePlace(session: DedupSessionId, sequence: number, nowMs: number, position = this.nextPosition()): WriterPlace {
-    const id = idOf(session, sequence)
+  #takePlace(
+    session: DedupSessionId,
+    command: Command | undefined,
+    nowMs: number,
+    position = this.nextPosition(),
+  ): WriterPlace {
+    const id = idOf(session, command?.sequence ?? 0)
+    const step = command?.kind === 'transaction' ? command.step : undefined
+    const transaction = step?.step === 'lock' ? idOf(session, step.transaction.sequence) : undefined
     const waited = this.#writers.get(id)
-    if (waited === undefined) return { position, sinceMs: nowMs, isPolling: false }
+    if (waited === undefined) return { position, sinceMs: nowMs, isPolling: false, transaction }
     this.#writers.delete(id)
-    return { position: waited.position, sinceMs: waited.sinceMs, isPolling: true, counter: waited.counter }
+    return {
+      position: waited.position,
+      sinceMs: waited.sinceMs,
+      isPolling: true,
+      counters: waited.counters,
+      transaction,
+    }
+  }
+
+  /** A coordinator that gives up asks no more, so its lock steps must not hold up their queues. */
+  #removeAborted(session: DedupSessionId, commands: readonly Command[]): void {
+    const aborted = new Set<string | undefined>()
+    for (const command of commands) {
+      const step = command.kind === 'transaction' ? command.step : undefined
+      if (step?.step === 'abort' || (step?.step === 'resolve' && step.version === 0))
+        aborted.add(idOf(session, step.transaction.sequence))
+    }
+    if (aborted.size === 0) return
+    for (const [id, { transaction }] of this.#writers) if (aborted.has(transaction)) this.#writers.delete(id)
   }
 
   #counterQueuesOf(rangeId: RangeId): CounterQueues {
     const queues: CounterQueues = new Map()
-    for (const { counter, position, isPolling, rangeId: ofWriter } of this.#writers.values()) {
-      if (counter === undefined || !isPolling || ofWriter !== rangeId) continue
-      const queue = queues.getOrInsert(counter.key, { any: position, alone: Number.POSITIVE_INFINITY })
-      queue.any = Math.min(queue.any, position)
-      if (!counter.mayShare) queue.alone = Math.min(queue.alone, position)
+    for (const { counters, position, isPolling, rangeId: ofWriter } of this.#writers.values()) {
+      if (counters === undefined || !isPolling || ofWriter !== rangeId) continue
+      for (const [key, mayShare] of counters) {
+        const queue = queues.getOrInsert(key, { any: position, alone: Number.POSITIVE_INFINITY })
+        queue.any = Math.min(queue.any, position)
+        if (!mayShare) queue.alone = Math.min(queue.alone, position)
+      }
     }
     return queues
   }
@@ -349,6 +394,22 @@ export class KeyReservationTable {
 function writtenBy(command: Command): readonly Mutation[] {
   if (command.kind !== 'transaction' || isModify(command.step)) return [{ kind: 'delete', key: command.key }]
   return 'mutations' in command.step ? command.step.mutations : []
+}
+
+function withCounters(
+  known: WantedCounters | undefined,
+  mutations: readonly Mutation[],
+  mayShare: (mutation: Mutation) => boolean,
+): WantedCounters | undefined {
+  if (mutations.length === 0) return known
+  const counters = new Map(known)
+  let bytes = counters.keys().reduce((sum, key) => sum + SPAN_OVERHEAD_BYTES + key.length, 0)
+  for (const mutation of mutations) {
+    if (!counters.has(mutation.key)) bytes += SPAN_OVERHEAD_BYTES + mutation.key.length
+    if (bytes > COUNTER_BYTES_PER_WRITER_MAX) break
+    counters.set(mutation.key, mayShare(mutation))
+  }
+  return counters
 }
 
 function isLockStep(command: Command): boolean {

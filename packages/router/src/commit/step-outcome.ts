@@ -13,6 +13,13 @@ export type StepFailure = { readonly error: unknown } & (
   | { readonly kind: 'unavailable' | 'no-memory' | 'refused' }
 )
 
+/** True if the leader keeps the step behind a reservation or an earlier write. */
+export function isQueued(outcome: StepOutcome): boolean {
+  return (
+    outcome.kind === 'locked' && outcome.error instanceof CordilleraError && outcome.error.details?.reserved === true
+  )
+}
+
 export function failureOf(error: unknown): StepFailure {
   if (!(error instanceof CordilleraError)) return { kind: 'refused', error }
   const { code, details } = error

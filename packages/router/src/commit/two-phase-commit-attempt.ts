@@ -3,7 +3,7 @@ import type { Fence, Mutation, ReservationTicket, TransactionId, TransactionStep
 import { withFence } from '@cordillera/ranges'
 import type { ValidationReader } from '../interactive/read-set.js'
 import type { CommitDeadline } from './commit-deadline.js'
-import { failureOf, type StepFailure, type StepOutcome } from './step-outcome.js'
+import { failureOf, isQueued, type StepFailure, type StepOutcome } from './step-outcome.js'
 import { CLEANUP_MS, type TransactionStepSender } from './transaction-step-sender.js'
 
 /**
@@ -63,9 +63,10 @@ export class TwoPhaseCommitAttempt {
   /**
    * Writes the intents of one range. With the primary key, it creates a record that lists `listed`.
    *
-   * It retries until `waitsUntilMs` while other intents block it. The dedup table does not record a
-   * blocked step, so all tries share one sequence number. Otherwise a delayed copy could write
-   * intents after the transaction has ended.
+   * It retries until `waitsUntilMs` while other intents block it. Time in the leader's queue does not
+   * count, because the leader limits that, and a new attempt would go to its end. The dedup table
+   * does not record a blocked step, so all tries share one sequence number. Otherwise a delayed copy
+   * could write intents after the transaction has ended.
    */
   lock(mutations: readonly Mutation[], listed: readonly Key[], waitsUntilMs: number): Promise<StepOutcome> {
     return this.#lock(mutations, listed, waitsUntilMs, false)
@@ -92,7 +93,9 @@ export class TwoPhaseCommitAttempt {
     const sequence = key === primaryKey ? transaction.sequence : stepSender.deps.dedup.outstanding.take()
     const step = withTicket({ step: 'lock', transaction, begunAfter, primaryKey, mutations, secondaryKeys }, write)
     stepSender.recordCleaner.sendWith(key)
+    const { clock, contention } = stepSender.deps
     let blockedAtMs: number | undefined
+    let untilMs = waitsUntilMs
     for (;;) {
       const guard = Number.isFinite(this.#expiresAt) ? { before: this.#expiresAt } : undefined
       const locking = stepSender.send(key, step, this.deadline.atMs, {
@@ -107,10 +110,10 @@ export class TwoPhaseCommitAttempt {
         this.#earlyCommit = committed
         return { kind: 'done', version: 0 }
       }
-      if (outcome.kind === 'locked' || blockedAtMs !== undefined)
-        blockedAtMs = stepSender.deps.contention.noteWait(key, blockedAtMs)
+      if (isQueued(outcome) && blockedAtMs !== undefined) untilMs += clock.now() - blockedAtMs
+      if (outcome.kind === 'locked' || blockedAtMs !== undefined) blockedAtMs = contention.noteWait(key, blockedAtMs)
       if (outcome.kind === 'expiring') this.#expiresAt = Math.min(this.#expiresAt, outcome.expiresAt)
-      else if (outcome.kind === 'locked' && stepSender.deps.clock.now() < waitsUntilMs) await stepSender.pause(0)
+      else if (outcome.kind === 'locked' && clock.now() < untilMs) await stepSender.pause(0)
       else return outcome
     }
   }

@@ -1,4 +1,4 @@
-import { CordilleraError, hasCode, type Key, keyAfter, sleep } from '@cordillera/base'
+import { hasCode, type Key, keyAfter, sleep } from '@cordillera/base'
 import {
   clipSpans,
   joinSpans,
@@ -10,7 +10,7 @@ import {
   shortenBound,
   type TransactionStep,
 } from '@cordillera/ranges'
-import type { StepOutcome } from '../commit/step-outcome.js'
+import { isQueued, type StepOutcome } from '../commit/step-outcome.js'
 import type { TransactionStepSender } from '../commit/transaction-step-sender.js'
 import { CONFLICT_TIMEOUT_MS } from '../limits.js'
 import type { WaitLimits } from './lock-wait-queues.js'
@@ -97,8 +97,7 @@ export class KeyReserver {
         notedAtMs = contention.noteWait(step.spans[0]!.start, notedAtMs)
       if (outcome.kind !== 'locked') return true
       // The leader's queue always moves, but intents may stay.
-      const isQueued = outcome.error instanceof CordilleraError && outcome.error.details?.reserved === true
-      if (!isQueued) blockedMs += clock.now() - polledAtMs
+      if (!isQueued(outcome)) blockedMs += clock.now() - polledAtMs
       polledAtMs = clock.now()
       if (blockedMs >= CONFLICT_TIMEOUT_MS || polledAtMs >= untilMs || limits.cancellation?.isAborted) return false
       await sleep(clock, 1 + random.below(POLL_MS))

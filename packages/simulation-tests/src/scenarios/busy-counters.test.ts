@@ -1,7 +1,8 @@
 import { Buffer } from 'node:buffer'
-import { type Key, promised, sleep } from '@cordillera/base'
+import { type Key, Protocol, promised, sleep } from '@cordillera/base'
 import type { Mutation } from '@cordillera/ranges'
 import { runTransaction, type TransactionChange, type TransactionView } from '@cordillera/router'
+import type { SimulatedClusterOptions } from '@cordillera/simulator'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from '../simulated-cluster.js'
 import { eventLoopTurns } from '../testing/event-loop-turns.js'
@@ -29,13 +30,15 @@ let cluster: SimulatedCluster
 /** One node and three clients. */
 let gateways: Caller[]
 
-beforeEach(async () => {
-  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, ranges: 3 })
+async function start(options: Partial<SimulatedClusterOptions> = {}): Promise<void> {
+  cluster = new SimulatedCluster({ seed: 7, runTurns: eventLoopTurns, ranges: 3, ...options })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   const clients = await settle(Promise.all([1, 2, 3].map((i) => connect(cluster, `client-${i}:1`))))
   gateways = [cluster.nodes()[0]!, ...clients]
-})
+}
+
+beforeEach(() => start())
 
 afterEach(() => expect([...cluster.failures, ...cluster.checker.violations]).toEqual([]))
 
@@ -50,10 +53,15 @@ function transact(gateway: Caller, act: (view: TransactionView) => Promise<void>
   return runTransaction({ ...host, commit }, 'serializable', act)
 }
 
-/** Other ways to write the busy key. Each raises it by one, except for the put. */
+/** Other ways to write the busy key. Each raises it by one, except for the puts. */
 const RIVALS = {
   put: (gateway: Caller) => put(gateway, LEFT, '0', deadlineMs(), {}),
   add: ({ router }: Caller) => promised((done) => router.modify(LEFT, { step: 'add', by: 1 }, deadlineMs(), done)),
+  'put both': ({ router }: Caller) =>
+    router.transactions.write(
+      [LEFT, `${LEFT}b`].map((key) => ({ kind: 'put', key, value: Buffer.from('0') })),
+      deadlineMs(),
+    ),
   'read and write': (gateway: Caller) =>
     transact(gateway, async (view) =>
       view.write(LEFT, Buffer.from(`${Number(seenOf(await view.get(LEFT)).value) + 1}`)),
@@ -67,7 +75,11 @@ interface Call {
 }
 
 /** Runs steady callers, a stream of newcomers, and the rivals. Any failure rejects. */
-async function runLoad(meter: (gateway: Caller, id: number) => Promise<unknown>, rivals: (keyof typeof RIVALS)[]) {
+async function runLoad(
+  meter: (gateway: Caller, id: number) => Promise<unknown>,
+  rivals: (keyof typeof RIVALS)[],
+  load = { callers: CALLERS, thinkMs: THINK_MS },
+) {
   const { clock } = cluster
   const endMs = clock.now() + LOAD_MS
   const calls: Call[] = []
@@ -76,8 +88,8 @@ async function runLoad(meter: (gateway: Caller, id: number) => Promise<unknown>,
     await act(gateways[i % gateways.length]!, calls.push(call))
     call.endMs = clock.now()
   }
-  const callers = Array.from({ length: CALLERS }, async (_, i) => {
-    while (clock.now() < endMs) await once('meter', meter, i).then(() => sleep(clock, THINK_MS))
+  const callers = Array.from({ length: load.callers }, async (_, i) => {
+    while (clock.now() < endMs) await once('meter', meter, i).then(() => sleep(clock, load.thinkMs))
   })
   const newcomers = Array.from({ length: LOAD_MS / NEWCOMER_EVERY_MS }, (_, i) =>
     sleep(clock, i * NEWCOMER_EVERY_MS).then(() => once('meter', meter, i)),
@@ -215,4 +227,29 @@ it.for([undefined, 60_000])('crossed counters with the time to live %s share the
   expect(calls.length).toBeGreaterThan(8 * CALLERS)
   expect(Math.max(...calls.map(({ startMs, endMs }) => endMs - startMs))).toBeLessThan(1_000)
   expect((await countOf(LEFT)) + (await countOf(RIGHT))).toBe(0)
+})
+
+it('a batch gets two busy counters alone, although they are never free at the same time', async () => {
+  const meter = ({ router }: Caller, id: number) => {
+    const keys = [id % 2 === 0 ? LEFT : `${LEFT}b`, RIGHT]
+    return router.transactions.write(
+      keys.map((key) => ({ kind: 'add', key, by: 1 })),
+      deadlineMs(),
+    )
+  }
+  const calls = await runLoad(meter, ['put both'], { callers: 64, thinkMs: 0 })
+  const resets = calls.filter(({ name }) => name === 'put both')
+  expect(Math.max(...resets.map(({ startMs, endMs }) => endMs - startMs))).toBeLessThan(LOAD_MS / 3)
+})
+
+it('additions that cannot share yet keep their order in a queue that takes seconds', async () => {
+  await start({ oldRelease: { name: '0.2.0', newest: Protocol.addInBatches } })
+  const meter = ({ router }: Caller) =>
+    router.transactions.write(
+      [LEFT, RIGHT].map((key) => ({ kind: 'add', key, by: 1 })),
+      deadlineMs(),
+    )
+  const calls = await runLoad(meter, [], { callers: 80, thinkMs: 0 })
+  expect(Math.max(...calls.map(({ startMs, endMs }) => endMs - startMs))).toBeLessThan(3_000)
+  expect([await countOf(LEFT), await countOf(RIGHT)]).toEqual([calls.length, calls.length])
 })
