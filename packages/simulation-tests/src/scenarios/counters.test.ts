@@ -120,13 +120,19 @@ it('a counter that expires between its lock step and the commit starts again', a
   await write([add(LEFT, 5, 200)])
   const { stepSender } = node.router.transactions
   const send = stepSender.send.bind(stepSender)
-  let commits = 0
+  const attempts = new Set<number>()
   vi.spyOn(stepSender, 'send').mockImplementation(async (key, step, ...rest) => {
-    if (step.step === 'commit' && ++commits === 1) await sleep(cluster.clock, 300)
+    const isFirst = attempts.size === 0
+    if (step.step === 'commit') attempts.add(step.transaction.sequence)
+    if (step.step === 'commit' && isFirst) {
+      await sleep(cluster.clock, 300)
+      // Otherwise the commit could use a spare timestamp from before the expiry.
+      await put(node, `${RIGHT}later`, '', deadlineMs(), {})
+    }
     return send(key, step, ...rest)
   })
   await write([add(LEFT), add(RIGHT)])
-  expect([commits, await valuesOf(LEFT, RIGHT)]).toEqual([2, ['1', '1']])
+  expect([attempts.size, await valuesOf(LEFT, RIGHT)]).toEqual([2, ['1', '1']])
 })
 
 it.for([[['lock']], [['lock', 'commit']]])('a counter rises once if the answers to %j are lost', async ([steps]) => {
@@ -198,23 +204,23 @@ it('a transaction whose amount came from a stale read runs again, instead of fai
 })
 
 it('a reader adds up the additions that have committed, while an earlier one is undecided', async () => {
-  await write([store(LEFT, '0'), store(RIGHT, '100')])
+  await write([store(RIGHT, '0'), store(LEFT, '100')])
   const { stepSender } = node.router.transactions
   const send = stepSender.send.bind(stepSender)
   const held = Promise.withResolvers<void>()
   let locks = 0
   vi.spyOn(stepSender, 'send').mockImplementation(async (key, step, ...rest) => {
-    if (key === LEFT && (step.step === 'lock' || step.step === 'commit') && ++locks <= 2) await held.promise
+    if (key === RIGHT && (step.step === 'lock' || step.step === 'commit') && ++locks <= 2) await held.promise
     return send(key, step, ...rest)
   })
-  const slow = node.router.transactions.write([add(LEFT), add(RIGHT, 1)], deadlineMs())
+  const slow = node.router.transactions.write([add(RIGHT), add(LEFT, 1)], deadlineMs())
   expect(await cluster.clock.runUntil(() => locks === 2, 1_000)).toBe(true)
-  await write([add(LEFT), add(RIGHT, 20)])
-  await write([add(RIGHT, 300)])
-  expect(await valuesOf(LEFT, RIGHT, RIGHT)).toEqual(['1', '420', '420'])
+  await write([add(RIGHT), add(LEFT, 20)])
+  await write([add(LEFT, 300)])
+  expect(await valuesOf(RIGHT, LEFT, LEFT)).toEqual(['1', '420', '420'])
   const { entries } = await settle(node.router.scan(FULL_SCAN, deadlineMs()))
-  expect(entries.map(({ value }) => String(value))).toEqual(['1', '420'])
+  expect(entries.map(({ value }) => String(value))).toEqual(['420', '1'])
   held.resolve()
   await settle(slow)
-  expect(await valuesOf(LEFT, RIGHT)).toEqual(['2', '421'])
+  expect(await valuesOf(RIGHT, LEFT)).toEqual(['2', '421'])
 })
