@@ -140,3 +140,14 @@ it.each([[[]], [['o']]])("a hook's bound fails only the updates beyond it, with 
   expect(codes).toEqual([...Array(5).fill('ok'), ...Array(3).fill('OUT_OF_BOUNDS')])
   expect(await contentOf(db)).toEqual({ n: '5', z: 'xxxxx' })
 })
+
+it('an update whose hook puts a counter is not refused for the bound of another update', async () => {
+  const db = opened()
+  await db.put('n', '1')
+  db.hooks.prewrite.add((operation, batch) => {
+    if (operation.key === 'z') batch.add(operation.value === 'restock' ? put('n', '1') : add('n', -1, { min: 0 }))
+  })
+  const steps = ['sell', 'restock', 'sell', 'sell']
+  const codes = await Promise.all(steps.map((step) => codeOf(db.update('z', () => step))))
+  expect([codes, await db.get('n')]).toEqual([['ok', 'ok', 'ok', 'OUT_OF_BOUNDS'], '0'])
+})

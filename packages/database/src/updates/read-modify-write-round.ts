@@ -142,6 +142,9 @@ export class ReadModifyWriteRound {
           if (this.#seemsExpired(found, view)) break
         }
       } catch (error) {
+        // A hook cannot put a counter after an earlier call has added to it with a bound. It can in the next round.
+        const isRefused = hooked !== undefined && hasCode(error, 'BAD_REQUEST')
+        if (isRefused && this.outcomes.values().some(({ kind }) => kind === 'written')) break
         this.outcomes.set(call, { kind: 'failed', error })
       }
       bytes += found?.value.length ?? 0
