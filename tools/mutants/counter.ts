@@ -2,7 +2,7 @@ import type { Mutant } from './mutant.js'
 
 const ROUTER = 'packages/router/src/'
 const APPLY = 'packages/ranges/src/apply/apply-transaction.ts'
-const SHARED = 'packages/ranges/src/apply/shared-addition.ts'
+const SHARED = 'packages/ranges/src/apply/escrow.ts'
 const QUEUE = 'packages/replicas/src/key-reservation-table.ts'
 const COUNTER = 'packages/ranges/src/data/counter.ts'
 const test = 'packages/simulation-tests/src/scenarios/counters.test'

@@ -25,6 +25,7 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
+import { CounterQueues, type WantedCounters, withCounters } from './counter-queues.js'
 import type { ReplyTo } from './pending-proposals.js'
 
 /**
@@ -57,8 +58,6 @@ const OVERLAPPING_PER_NODE_MAX = 2
 const SPAN_OVERHEAD_BYTES = 100
 /** Bounds the memory of the queue. Further writes ignore reservations instead of failing. */
 const WRITERS_MAX = 4_096
-/** Bounds the counters that one write waits for. Nearly a hundred short keys fit, or two long ones. */
-const COUNTER_BYTES_PER_WRITER_MAX = 10 << 10
 /** The outcome of a step that succeeds without a log entry. It is no real version. */
 const DONE: OutcomeCode = 1
 
@@ -89,12 +88,6 @@ interface WriterPlace {
   readonly transaction?: string | undefined
 }
 
-/** Tells for each key whether the write may share it. */
-type WantedCounters = ReadonlyMap<Key, boolean>
-
-/** The first positions that wait for a counter: of any write, and of one that needs the key alone. */
-type CounterQueues = Map<Key, { any: number; alone: number }>
-
 /** A lock step, or the other writes of one block, that was turned away or blocked on a counter. */
 interface BlockedWriter extends WriterPlace {
   readonly rangeId: RangeId
@@ -113,8 +106,8 @@ export interface ReservedRange {
  * Lets a transaction that keeps losing conflicts commit, by keeping other writers off its keys.
  *
  * Reservations and blocked writes poll, and are served in order of arrival. So are the writes that
- * intents block on a counter, which a stream of additions would otherwise starve. All of this lives in
- * the memory of the leader's store. It only decides when a write is proposed, never what it does,
+ * intents block on a counter, which a stream of additions would otherwise starve. All of this lives
+ * in the memory of the leader's store. It only decides when a write is proposed, never what it does,
  * so it may be lost at any time. See `ranges/decisions/0003-transactions.md`.
  */
 export class KeyReservationTable {
@@ -213,7 +206,9 @@ export class KeyReservationTable {
   #answer(range: ReservedRange, request: WriteRequest, { session, commands }: WriteBlock): (OutcomeCode | undefined)[] {
     const { rangeId } = request
     this.#removeAborted(session, commands)
-    const queues = this.#counterQueuesOf(rangeId)
+    const queues = new CounterQueues(
+      this.#writers.values().filter((writer) => writer.isPolling && writer.rangeId === rangeId),
+    )
     const nowMs = this.#clock.now()
     // A router repeats only the blocked commands, so the first of them identifies the retry.
     const first = commands.find((command) => !isLockStep(command))
@@ -248,10 +243,8 @@ export class KeyReservationTable {
       const mayWait = nowMs - place.sinceMs < WRITE_WAIT_MS_MAX && this.#writers.size < WRITERS_MAX
       const written = mayWait && !isHolder ? writtenBy(command) : []
       const mayShare = (mutation: Mutation): boolean => sharesKeys(request) && mayShareKey([], mutation)
-      const isBehind = (mutation: Mutation): boolean => {
-        const queue = queues.get(mutation.key)
-        return queue !== undefined && (mayShare(mutation) ? queue.alone : queue.any) < place.position
-      }
+      const isBehind = (mutation: Mutation): boolean =>
+        queues.isBehind(mutation.key, mayShare(mutation), place.position)
       const key = this.#findReserved(rangeId, written, place.position) ?? written.find(isBehind)?.key
       const untilMs = nowMs + SILENCE_MS
       if (key === undefined) {
@@ -306,19 +299,6 @@ export class KeyReservationTable {
     }
     if (aborted.size === 0) return
     for (const [id, { transaction }] of this.#writers) if (aborted.has(transaction)) this.#writers.delete(id)
-  }
-
-  #counterQueuesOf(rangeId: RangeId): CounterQueues {
-    const queues: CounterQueues = new Map()
-    for (const { counters, position, isPolling, rangeId: ofWriter } of this.#writers.values()) {
-      if (counters === undefined || !isPolling || ofWriter !== rangeId) continue
-      for (const [key, mayShare] of counters) {
-        const queue = queues.getOrInsert(key, { any: position, alone: Number.POSITIVE_INFINITY })
-        queue.any = Math.min(queue.any, position)
-        if (!mayShare) queue.alone = Math.min(queue.alone, position)
-      }
-    }
-    return queues
   }
 
   /** Returns a written key that is held, or requested from an earlier position. */
@@ -394,22 +374,6 @@ export class KeyReservationTable {
 function writtenBy(command: Command): readonly Mutation[] {
   if (command.kind !== 'transaction' || isModify(command.step)) return [{ kind: 'delete', key: command.key }]
   return 'mutations' in command.step ? command.step.mutations : []
-}
-
-function withCounters(
-  known: WantedCounters | undefined,
-  mutations: readonly Mutation[],
-  mayShare: (mutation: Mutation) => boolean,
-): WantedCounters | undefined {
-  if (mutations.length === 0) return known
-  const counters = new Map(known)
-  let bytes = counters.keys().reduce((sum, key) => sum + SPAN_OVERHEAD_BYTES + key.length, 0)
-  for (const mutation of mutations) {
-    if (!counters.has(mutation.key)) bytes += SPAN_OVERHEAD_BYTES + mutation.key.length
-    if (bytes > COUNTER_BYTES_PER_WRITER_MAX) break
-    counters.set(mutation.key, mayShare(mutation))
-  }
-  return counters
 }
 
 function isLockStep(command: Command): boolean {

@@ -101,7 +101,7 @@ test.for([1, 2])('the model explains the etcd API in seed %i', async (seed, { si
 })
 
 test('counters are the sums of their events, while their ranges change', async ({ signal }) => {
-  const { violations, counters } = await run(3, 'counters', 10_000, signal)
+  const { violations, counters } = await run(7, 'counters', 10_000, signal)
   expect(violations).toEqual([])
   const { inOneRange, countersInOneRange, countersApart, readings } = counters!
   expect(Math.min(inOneRange + countersInOneRange + countersApart, readings)).toBeGreaterThan(20)
