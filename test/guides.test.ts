@@ -116,7 +116,8 @@ test('"From one process to a cluster" survives the first node, and replaces it',
 })
 
 test('"Counters, locks and elections" prints what it says', async () => {
-  const [limit, balance, election, , sum, , job] = await follow('coordination.md')
+  const [limit, soldOut, balance, election, , sum, , job] = await follow('coordination.md')
+  expect(soldOut).toBe('stock/tea\n')
   expect([limit, balance, sum, job]).toEqual(['ok\nok\nok\ntoo many requests\n', '42\n', '5\n', 'working\n'])
   expect(election).toBe('10.0.0.5\nno longer leading\nnobody leads\n')
 })
