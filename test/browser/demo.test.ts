@@ -26,6 +26,8 @@ test('the demo shows what runs, hides no result, and can start its nodes when al
   await tab.press('Load')
   await eventually('the load has written', async () => (await state()).load.acknowledgedWrites > 10)
   await tab.press('Load')
+  // A command that arrived after the check would dismiss its result.
+  await eventually('the load has stopped', async () => !(await state()).load.isRunning)
   await tab.press('Check writes')
   await tab.sees(/^0 writes lost\. [\d,]{2,} acknowledged/, bar)
 
