@@ -2,6 +2,8 @@
 export const COMMANDS = [
   'ycsb --only A,C,F,E,transfer,hot-transfer --seconds 2 --warmup-calls 50000 --warmup-limit 20',
   'ycsb --only A,C,F --warmup-limit 20',
+  'ycsb --only hot-adds,adds,orders --records 1000 --seconds 2 --warmup-calls 40000 --warmup-limit 20',
+  'ycsb --systems embedded,postgres-alone --only orders --records 1000 --warmup-limit 5',
   'ycsb --metering',
   'etcd --via http --ranges 64',
   'etcd --via http --ranges 64',
