@@ -224,3 +224,14 @@ it('a reader adds up the additions that have committed, while an earlier one is 
   await settle(slow)
   expect(await valuesOf(RIGHT, LEFT)).toEqual(['2', '421'])
 })
+
+it('a transaction that adds, and creates one key, may overwrite another without reading it', async () => {
+  await write([store(MIDDLE, 'old')])
+  const act = async (view: TransactionView): Promise<void> => {
+    if ((await view.get(RIGHT)) === undefined) view.write(RIGHT, Buffer.from('event'))
+    view.write(MIDDLE, Buffer.from('new'))
+    view.write(LEFT, { by: 1 })
+  }
+  expect(await settle(transact('serializable', act))).toBe(1)
+  expect(await valuesOf(LEFT, MIDDLE, RIGHT)).toEqual(['1', 'new', 'event'])
+})
