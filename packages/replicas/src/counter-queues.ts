@@ -25,7 +25,7 @@ export function withCounters(
   return counters
 }
 
-/** Who waits for each counter at one moment. A write waits for all earlier ones, unless both can share. */
+/** The queue of each counter at one moment. A write waits for each earlier one, unless both can share. */
 export class CounterQueues {
   /** The first position of any write, and of one that needs the key alone. */
   readonly #firsts = new Map<Key, { any: number; alone: number }>()

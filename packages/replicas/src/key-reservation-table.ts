@@ -289,7 +289,7 @@ export class KeyReservationTable {
     }
   }
 
-  /** A coordinator that gives up asks no more, so its lock steps must not hold up their queues. */
+  /** A coordinator that gives up stops polling, so its lock steps must not hold up their queues. */
   #removeAborted(session: DedupSessionId, commands: readonly Command[]): void {
     const aborted = new Set<string | undefined>()
     for (const command of commands) {

@@ -142,7 +142,8 @@ export class ReadModifyWriteRound {
           if (this.#seemsExpired(found, view)) break
         }
       } catch (error) {
-        // A hook cannot put a counter after an earlier call has added to it with a bound. It can in the next round.
+        // A hook cannot put a counter after an earlier call of this round has added to it with a
+        // bound. So the call starts the next round, where any refusal is its own.
         const isRefused = hooked !== undefined && hasCode(error, 'BAD_REQUEST')
         if (isRefused && this.outcomes.values().some(({ kind }) => kind === 'written')) break
         this.outcomes.set(call, { kind: 'failed', error })

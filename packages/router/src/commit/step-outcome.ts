@@ -13,7 +13,7 @@ export type StepFailure = { readonly error: unknown } & (
   | { readonly kind: 'unavailable' | 'no-memory' | 'refused' }
 )
 
-/** True if the leader keeps the step behind a reservation or an earlier write. */
+/** True if the leader makes the step wait for a reservation or an earlier write. */
 export function isQueued(outcome: StepOutcome): boolean {
   return (
     outcome.kind === 'locked' && outcome.error instanceof CordilleraError && outcome.error.details?.reserved === true
