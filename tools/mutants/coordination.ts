@@ -88,7 +88,7 @@ export const coordinationMutants: readonly Mutant[] = [
   {
     name: 'with-lock-hides-a-loss',
     row: 'rule: withLock resolves only if the lock was held throughout',
-    file: 'packages/database/src/coordination/lock.ts',
+    file: 'packages/database/src/locks/lock.ts',
     find: '||= this[LEASE].endReason === undefined',
     put: '= true',
     test: 'packages/cordillera/src/library/sessions',
@@ -96,7 +96,7 @@ export const coordinationMutants: readonly Mutant[] = [
   {
     name: 'holder-reads-without-a-timestamp',
     row: 'rule: a new holder waits for the writes of the old one',
-    file: 'packages/database/src/store/call-sequencer.ts',
+    file: 'packages/database/src/calls/call-sequencer.ts',
     find: '!staleMs && holdsLock(store.source)',
     put: 'staleMs && holdsLock(store.source)',
     test: 'packages/cordillera/src/library/sessions',
@@ -104,7 +104,7 @@ export const coordinationMutants: readonly Mutant[] = [
   {
     name: 'holder-reads-plainly-without-a-timestamp',
     row: 'rule: a new holder waits for the writes of the old one',
-    file: 'packages/database/src/store/call-sequencer.ts',
+    file: 'packages/database/src/calls/call-sequencer.ts',
     find: 'if (holdsLock(source))',
     put: 'if (false)',
     test: 'packages/cordillera/src/library/sessions',

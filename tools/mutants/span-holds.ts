@@ -68,10 +68,10 @@ export const spanHoldMutants: readonly Mutant[] = [
   {
     name: 'clear-releases-unread-ranges',
     row: 'rule: a clear holds every key that it has yet to read',
-    file: 'packages/database/src/store/clear-span.ts',
+    file: 'packages/database/src/calls/clear-span.ts',
     find: 'plan.held.length, unstarted, ',
     put: 'plan.held.length, ',
-    test: 'packages/database/src/store/clear-span.test',
+    test: 'packages/database/src/calls/clear-span.test',
   },
   { name: 'merged-holds-take-the-higher', ...steps, find: 'this.lowestIn(step)', put: 'this.highestIn(step)' },
   { name: 'crowded-safe-point-passes-a-hold', ...steps, find: 'other.lowestIn(step)', put: 'other.highestIn(step)' },

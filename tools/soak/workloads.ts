@@ -3,7 +3,7 @@ import type { GrantedLock, MergeBody, RangeInfo, RangesPage, ReplicasBody, Split
 import type { Random } from '@cordillera/base'
 import { oneOf, sample } from '@cordillera/simulator'
 import type { Cordillera, Lock, TimeToLive, Transaction, WhileLocked } from 'cordillera'
-import type { DatabaseSnapshot } from '#database/iterators/database-snapshot.js'
+import type { DatabaseSnapshot } from '#database/store/database-snapshot.js'
 import type { NodeProcess } from '../local-cluster.js'
 import {
   type AskOptions,

@@ -1,8 +1,8 @@
 // The parts that a database gets from its creator, such as `open()` or `connect()`.
 import type { Clock } from '@cordillera/base'
+import type { TransactionScope } from './calls/transaction-scope.js'
 import type { DatabaseStore } from './store/database-store.js'
 import type { BackUp } from './store/store-job.js'
-import type { TransactionScope } from './transactions/transaction-scope.js'
 
 /** `closing` resolves if `close()` is called, which has to wait for the store. */
 export type OpenStore = (options: StoreOptions, closing: Promise<void>) => Promise<DatabaseStore>

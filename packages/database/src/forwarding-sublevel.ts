@@ -1,12 +1,12 @@
 // biome-ignore-all lint/suspicious/noExplicitAny: a parent may have any key and value types.
 
 import { AbstractSublevel } from 'abstract-level'
+import type { TransactionOptions } from './calls/transaction-scope.js'
 import { withIterators } from './iterators/iterator-methods.js'
 import { withBatchLimits } from './level/batch-limits.js'
 import { guarded, type Level } from './level/guarded-level.js'
 import { withNotOpenErrors } from './level/not-open.js'
 import { isSelector, OPTIONS, ownOptions } from './options/call-options.js'
-import type { TransactionOptions } from './transactions/transaction-scope.js'
 
 type Options = { readonly sublevel?: unknown } | null | undefined
 

@@ -1,12 +1,20 @@
 import type { AbstractBatchOptions, AbstractIteratorOptions } from 'abstract-level'
-import type { ObserveOptions, Observer, Session, SessionOptions } from './coordination/session.js'
 import type { EntryIterator } from './iterators/entry-iterator.js'
-import type { Encoded, Fixed, KeyEncoded, Operation, Typed, TypedOperation, ValueEncoded } from './level/call-types.js'
+import type { CountOptions } from './level/span-options.js'
 import type { TypedChainedBatch, TypedLevel } from './level/typed-level.js'
+import type {
+  Encoded,
+  Fixed,
+  KeyEncoded,
+  Operation,
+  Typed,
+  TypedOperation,
+  ValueEncoded,
+} from './options/call-types.js'
 import type { EntryOptions } from './options/database-options.js'
 import type { DatabaseEntry } from './options/read-options.js'
-import type { CountOptions } from './options/span-options.js'
 import type { AddOptions, TouchOptions } from './options/write-options.js'
+import type { ObserveOptions, Observer, Session, SessionOptions } from './session.js'
 import type { PlainUpdateOptions, UpdateOptions, Updater } from './updates/update-call.js'
 import type { Mirror } from './watches/mirror.js'
 import type { DatabaseWatch } from './watches/watch.js'

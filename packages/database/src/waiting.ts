@@ -1,6 +1,6 @@
 import { badRequest, Cancellation, CordilleraError } from '@cordillera/base'
 import type { AbstractLevel } from 'abstract-level'
-import { AbortError } from './level/level-error.js'
+import { AbortError } from './level-error.js'
 
 /** A database, as seen by the things that wait for it to open and end when it closes. */
 export type Lifecycle = Pick<AbstractLevel<unknown>, 'status' | 'deferAsync' | 'attachResource' | 'detachResource'>

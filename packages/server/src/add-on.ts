@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net'
+import type { Metric } from './admin/server-metrics.js'
 import type { HttpAddress } from './connections/node-server.js'
-import type { Metric } from './metrics/server-metrics.js'
 import type { ServerDeps } from './server-deps.js'
 
 /**

@@ -2,8 +2,8 @@ import { Buffer } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { gunzipSync } from 'node:zlib'
 import { CordilleraError, type Logger } from '@cordillera/base'
-import { NO_STORE } from './connections/response.js'
-import { clientError, problemOf, sendProblem } from './problem.js'
+import { clientError, problemOf, sendProblem } from './messages/problem.js'
+import { NO_STORE } from './messages/response.js'
 
 /** The module that the package `console` is built into. */
 export interface BuiltConsole {

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { getDefaultHighWaterMark } from 'node:stream'
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { AcceptStarvationGuard } from './connections/accept-starvation-guard.js'
+import { AcceptStarvationGuard } from './load/accept-starvation-guard.js'
 import { TimeSlicer } from './load/time-slicer.js'
 import { RawConnection, serveFake, type TestServer } from './testing/http-client.js'
 

@@ -9,18 +9,18 @@ import {
   type Tls,
 } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
+import { AllowedHosts } from './access/cross-site.js'
 import { LoginCache } from './access/login-cache.js'
-import { AcceptStarvationGuard } from './connections/accept-starvation-guard.js'
-import { AllowedHosts } from './connections/cross-site.js'
 import type { BuiltConsole } from './console-file-server.js'
 import { defaultHttpLimits, type HttpLimits, UNAUTHENTICATED_FRACTION } from './limits.js'
+import { AcceptStarvationGuard } from './load/accept-starvation-guard.js'
 import { TimeSlicer } from './load/time-slicer.js'
-import { LockService } from './locks/lock-service.js'
-import { RequestMeter } from './metrics/request-meter.js'
-import { ReadinessProbeMonitor } from './readiness-probe-monitor.js'
 import { RequestGate } from './request-gate.js'
 import type { MetricInfo } from './served-node.js'
-import { WatchStreamRegistry } from './watch/watch-stream-registry.js'
+import { LockService } from './services/lock-service.js'
+import { ReadinessProbeMonitor } from './services/readiness-probe-monitor.js'
+import { RequestMeter } from './services/request-meter.js'
+import { WatchStreamRegistry } from './services/watch-stream-registry.js'
 
 export interface HttpServerOptions {
   readonly clock: Clock

@@ -1,13 +1,13 @@
 import type { Cancellation } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
+import type { CallSequencer } from '../calls/call-sequencer.js'
 import { type Level, RESOLVE, traced } from '../level/guarded-level.js'
 import { notOpen } from '../level/not-open.js'
+import { type CountOptions, encodeBounds } from '../level/span-options.js'
 import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
 import { spanOf } from '../options/key-span.js'
-import { type CountOptions, encodeBounds } from '../options/span-options.js'
-import type { CallSequencer } from '../store/call-sequencer.js'
+import { holdingSnapshot } from '../store/database-snapshot.js'
 import { afterOpening, untilAborted } from '../waiting.js'
-import { holdingSnapshot } from './database-snapshot.js'
 
 /** Implements `Cordillera.count`. It throws at once for invalid options. */
 export function countKeys<K>(

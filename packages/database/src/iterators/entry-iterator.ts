@@ -1,5 +1,5 @@
 import type { AbstractSeekOptions } from 'abstract-level'
-import type { Fixed, KeyEncoded } from '../level/call-types.js'
+import type { Fixed, KeyEncoded } from '../options/call-types.js'
 import type { DatabaseEntry, FirstParts } from '../options/read-options.js'
 
 /** An item of `entries()`: `{ key, value, version, expiresAt }`. */

@@ -1,8 +1,8 @@
 import type { Key } from '@cordillera/base'
 import { type ScanEntry, withExpiryMs } from '@cordillera/ranges'
-import { decodeError, readableKey } from '../level/decode-errors.js'
-import { decodeKey, decodeValue, type Encoding } from '../level/formats.js'
-import { LevelError } from '../level/level-error.js'
+import { decodeError, readableKey } from '../encodings/decode-errors.js'
+import { decodeKey, decodeValue, type Encoding } from '../encodings/formats.js'
+import { LevelError } from '../level-error.js'
 
 /** The method that has opened an iterator, which decides what its items are. */
 export type IteratorMethod = 'iterator' | 'keys' | 'values' | 'entries'

@@ -1,12 +1,12 @@
 import { Cancellation, type Key, type Version } from '@cordillera/base'
 import type { KeySpan, ScanPage, ScanPlan } from '@cordillera/ranges'
+import type { CallSequencer } from '../calls/call-sequencer.js'
 import { type Level, traced } from '../level/guarded-level.js'
-import type { CallSequencer } from '../store/call-sequencer.js'
+import { borrowSnapshot, type IteratorSnapshot, NO_SNAPSHOT, type SnapshotOption } from '../store/database-snapshot.js'
 import type { Call, DatabaseStore } from '../store/database-store.js'
+import { PAGE_BYTES, type PageSource } from '../store/scan-page-reader.js'
 import { isTraced } from '../tracing.js'
 import { abort, onAbort } from '../waiting.js'
-import { borrowSnapshot, type IteratorSnapshot, NO_SNAPSHOT, type SnapshotOption } from './database-snapshot.js'
-import { PAGE_BYTES, type PageSource } from './scan-page-reader.js'
 
 /** The parts of a database that its iterators use. */
 export interface ScanHost {

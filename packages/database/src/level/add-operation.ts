@@ -2,11 +2,11 @@
 // marked `put`, its carrier, which keeps its place in the batch and gets its key encoded and
 // prefixed. Hooks and listeners see the `add` itself, and never the carrier.
 import { badRequest } from '@cordillera/base'
+import { currentMeter, withMeter } from '../encodings/batch-meter.js'
+import { checkCounterEncoding } from '../encodings/counter-encoding.js'
+import type { Encodings } from '../encodings/formats.js'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
 import { checkAddition } from '../options/write-options.js'
-import { currentMeter, withMeter } from './batch-meter.js'
-import { checkCounterEncoding } from './counter-encoding.js'
-import type { Encodings } from './formats.js'
 
 const IS_CARRIER = Symbol('carries an add')
 

@@ -2,9 +2,9 @@
 import { hasCode } from '@cordillera/base'
 import { KEY_BYTES_MAX } from '@cordillera/ranges'
 import { AbstractChainedBatch } from 'abstract-level'
-import { BatchMeter, withMeter } from './batch-meter.js'
-import { type Encodings, keyOf, requireKey } from './formats.js'
-import { refuseOversized } from './oversized-data.js'
+import { BatchMeter, withMeter } from '../encodings/batch-meter.js'
+import { type Encodings, keyOf, requireKey } from '../encodings/formats.js'
+import { refuseOversized } from '../encodings/oversized-data.js'
 
 /** The members of an operation, or of the options of a call, that this file acts on. */
 interface Members {

@@ -1,6 +1,6 @@
 /** Adds our options and the hints of `classic-level` to the types of `abstract-level`. */
 import type {} from 'abstract-level'
-import type { WhileLocked } from '../coordination/fencing.js'
+import type { WhileLocked } from '../locks/fencing.js'
 import type { Idempotent } from '../options/idempotency.js'
 import type { CallOptions, FirstParts, KeyCallOptions, KeyPrefix, Staleness } from '../options/read-options.js'
 import type { Durability, TimeToLive, VersionListener, WriteCondition } from '../options/write-options.js'

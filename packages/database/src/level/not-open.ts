@@ -1,6 +1,6 @@
-import type { TransactionScope } from '../transactions/transaction-scope.js'
+import type { TransactionScope } from '../calls/transaction-scope.js'
+import { LevelError } from '../level-error.js'
 import { SCOPE } from './guarded-level.js'
-import { LevelError } from './level-error.js'
 
 /** Why the latest attempt to open a database failed. A sublevel has none of its own. */
 export const OPEN_FAILURE = Symbol('open failure')

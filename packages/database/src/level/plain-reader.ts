@@ -1,7 +1,7 @@
 import { isPromise, type Key, keyFromText } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
-import { decodeError } from './decode-errors.js'
-import { decodeValue, type Encoding, type Encodings, type Formatted, requireKey } from './formats.js'
+import { decodeError } from '../encodings/decode-errors.js'
+import { decodeValue, type Encoding, type Encodings, type Formatted, requireKey } from '../encodings/formats.js'
 
 /** A database's `CallSequencer.readPlain`, for an encoded key and the prefix of its sublevel. */
 export const READ_PLAIN = Symbol('read plain')

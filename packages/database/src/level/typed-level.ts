@@ -17,9 +17,9 @@ import type {
   AbstractValueIterator,
   AbstractValueIteratorOptions,
 } from 'abstract-level'
+import type { Formatted } from '../encodings/formats.js'
+import type { Encoded, Fixed, KeyEncoded, Typed } from '../options/call-types.js'
 import type { BatchAddOptions } from '../options/write-options.js'
-import type { Encoded, Fixed, KeyEncoded, Typed } from './call-types.js'
-import type { Formatted } from './formats.js'
 
 // A method whose result mentions `this` also has a signature without type parameters. Otherwise it
 // could not be called on a value that is either a database or a sublevel.

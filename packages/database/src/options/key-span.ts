@@ -1,6 +1,6 @@
 import { type Key, keyAfter } from '@cordillera/base'
 import type { KeySpan, Span } from '@cordillera/ranges'
-import { boundOf, type Formatted } from '../level/formats.js'
+import { boundOf, type Formatted } from '../encodings/formats.js'
 
 /** An internal option. It is not a symbol, because `abstract-level` drops those from range options. */
 export const ENCODED_PREFIX = 'cordillera:prefix'

@@ -2,8 +2,8 @@
 // without a cursor would skip keys. An application's own encoding may give both a meaning, as
 // `charwise` does.
 import { badRequest } from '@cordillera/base'
-import type { Encoding, Encodings } from '../level/formats.js'
-import { isBuiltIn } from '../level/own-bytes.js'
+import type { Encoding, Encodings } from '../encodings/formats.js'
+import { isBuiltIn } from '../encodings/own-bytes.js'
 import { requireValue } from './call-options.js'
 
 export const BOUND_NAMES = ['gt', 'gte', 'lt', 'lte'] as const

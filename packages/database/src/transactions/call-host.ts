@@ -1,7 +1,7 @@
 import type { Cancellation, Key, Version } from '@cordillera/base'
 import type { ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type { CountPlan, LockWaiter, ReadResult, TransactionChange, TransactionHost } from '@cordillera/router'
-import type { Fencing } from '../coordination/fencing.js'
+import type { Fencing } from '../locks/fencing.js'
 import type { Call, OpenSnapshot, StoreTransactions } from '../store/database-store.js'
 
 /** The host of one transaction. It applies the call's `signal` and `while` to the store's operations. */

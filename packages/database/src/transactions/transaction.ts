@@ -19,8 +19,10 @@ import {
   type TransactionCounts,
   type TransactionView,
 } from '@cordillera/router'
-import { type Fencing, fencingOf } from '../coordination/fencing.js'
-import { LevelError } from '../level/level-error.js'
+import { noteWrites, SelfConflictDetector } from '../calls/self-conflict-detector.js'
+import { type TransactionOptions, TransactionScope } from '../calls/transaction-scope.js'
+import { LevelError } from '../level-error.js'
+import { type Fencing, fencingOf } from '../locks/fencing.js'
 import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
 import { idempotencyInTransaction } from '../options/idempotency.js'
 import type { Call, DatabaseStore } from '../store/database-store.js'
@@ -28,9 +30,7 @@ import { nameOfKey } from '../store/entry-errors.js'
 import { unlessCancelled, untilAborted } from '../waiting.js'
 import { CallHost } from './call-host.js'
 import { LazyTransactionProxy, type ProxiedDatabase, type TransactionProxyDeps } from './lazy-transaction-proxy.js'
-import { noteWrites, SelfConflictDetector } from './self-conflict-detector.js'
 import { TransactionReader } from './transaction-reader.js'
-import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
 
 export interface TransactionDeps<Tx> extends TransactionProxyDeps<Tx> {
   readonly store: DatabaseStore

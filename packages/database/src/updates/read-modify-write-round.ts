@@ -1,10 +1,11 @@
 import { Cancellation, hasCode, type Key, promised, type Version } from '@cordillera/base'
 import { type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { runTransaction, type TransactionChange, TransactionView, type ViewedValue } from '@cordillera/router'
-import { fencingOf } from '../coordination/fencing.js'
-import { storedValueOf } from '../level/formats.js'
+import { TransactionScope } from '../calls/transaction-scope.js'
+import { storedValueOf } from '../encodings/formats.js'
 import { isObserved, type Level } from '../level/guarded-level.js'
-import { AbortError } from '../level/level-error.js'
+import { AbortError } from '../level-error.js'
+import { fencingOf } from '../locks/fencing.js'
 import { parseWriteOptions } from '../options/write-options.js'
 import { type Call, type DatabaseStore, getManyAt, type WriteOperation } from '../store/database-store.js'
 import { CallHost } from '../transactions/call-host.js'
@@ -13,7 +14,6 @@ import {
   type ProxiedDatabase,
   type TransactionProxyDeps,
 } from '../transactions/lazy-transaction-proxy.js'
-import { TransactionScope } from '../transactions/transaction-scope.js'
 import { abort } from '../waiting.js'
 import { lifetimeOf, runChange, type UpdateCall } from './update-call.js'
 

@@ -1,6 +1,6 @@
 import { CordilleraError, Deferred, type Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
-import { AbortError } from '../level/level-error.js'
+import { AbortError } from '../level-error.js'
 import type { StoreWatch } from '../store/database-store.js'
 import { type Lifecycle, onAbort } from '../waiting.js'
 

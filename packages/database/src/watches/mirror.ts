@@ -3,7 +3,7 @@ import process from 'node:process'
 import { inspect, isDeepStrictEqual } from 'node:util'
 import { assert, CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { WatchEvent, WatchItem } from '@cordillera/router'
-import { AbortError } from '../level/level-error.js'
+import { AbortError } from '../level-error.js'
 import type { AttachedWatch } from './attached-watch.js'
 import type { WatchCodec } from './watch-options.js'
 

@@ -2,7 +2,7 @@ import { badRequest, type Key, keyAfter, prefixEnd } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { WatchEvent, WatchPlan } from '@cordillera/router'
 import type { AbstractIteratorOptions } from 'abstract-level'
-import { describeKey, readableKey } from '../level/decode-errors.js'
+import { describeKey, readableKey } from '../encodings/decode-errors.js'
 import {
   boundOf,
   type Encoding,
@@ -13,8 +13,8 @@ import {
   formatKey,
   formatValue,
   requireKey,
-} from '../level/formats.js'
-import { LevelError } from '../level/level-error.js'
+} from '../encodings/formats.js'
+import { LevelError } from '../level-error.js'
 import { checkWholeNumber, type KeyBounds, type KeyPrefix, type SublevelOf } from '../options/read-options.js'
 import { BOUND_NAMES, checkBounds } from '../options/unset-bounds.js'
 

@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net'
 import { certificateName } from '@cordillera/base'
 import { type Authenticator, type BuiltInRole, Login } from '@cordillera/ranges'
-import { ConnectionQuotas } from '../connections/connection-quotas.js'
+import { ConnectionQuotas } from './connection-quotas.js'
 
 /** The sender of a request. An `IncomingMessage` fits. */
 export interface Caller {

@@ -1,6 +1,6 @@
 import type { AdminEncoding } from '@cordillera/api'
 import { hasKeyEscape, KEY_SYNTAX_RULES, type Key, keyToText, tryReadKey } from '@cordillera/base'
-import { badEncoding, checkKeySize, decodeKey, utf8Of } from '../keys/key-codec.js'
+import { badEncoding, checkKeySize, decodeKey, utf8Of } from '../messages/key-codec.js'
 
 /** Decodes a key in the query of an admin route. Throws KEY_TOO_LARGE or BAD_ENCODING. */
 export function decodeAdminKey(given: Key, encoding: AdminEncoding | undefined): Key {

@@ -2,9 +2,9 @@ import { StrictObject } from '@cordillera/api'
 import { CordilleraError, SingleFlight } from '@cordillera/base'
 import type { FastifyReply } from 'fastify'
 import { Type } from 'typebox'
-import type { ServerMetrics } from '../metrics/server-metrics.js'
 import { type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
+import type { ServerMetrics } from './server-metrics.js'
 
 const ReadyQuery = StrictObject({
   ranges: Type.Optional(Type.Literal('all', { description: 'Fail unless every range has a reachable leader.' })),

@@ -3,9 +3,9 @@ import type { RangeFilter, RangeInfo, RangesPage, RangesQuery } from '@cordiller
 import { badRequest, CordilleraError, type Key, keyToText } from '@cordillera/base'
 import { keyspacePrefix, keyspaceSpan } from '@cordillera/ranges'
 import { invalidCursor } from '../keys/cursor.js'
-import { encodeEntry } from '../keys/key-codec.js'
 import { DEFAULT_CHOICE, namedKeyspace, storedKey } from '../keys/keyspace-parameter.js'
 import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
+import { encodeEntry } from '../messages/key-codec.js'
 import type { ServedAdmin } from '../served-node.js'
 import { decodeAdminKey } from './admin-key.js'
 

@@ -4,10 +4,10 @@ import type { Socket } from 'node:net'
 import { badRequest, CordilleraError } from '@cordillera/base'
 import { KEY_BYTES_MAX } from '@cordillera/ranges'
 import type { ConnectionError } from 'fastify'
+import { type AllowedHosts, crossSiteRefusal } from '../access/cross-site.js'
 import { HEADERS_MAX } from '../limits.js'
-import { closeWithProblem } from '../problem.js'
-import { type AllowedHosts, crossSiteRefusal } from './cross-site.js'
-import { incompleteRequest } from './request-body.js'
+import { closeWithProblem } from '../messages/problem.js'
+import { incompleteRequest } from '../messages/request-body.js'
 
 /** Returns BAD_REQUEST for headers that no route accepts. */
 export function headRefusal(req: IncomingMessage, hosts: AllowedHosts): CordilleraError | undefined {

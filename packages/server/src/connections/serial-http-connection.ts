@@ -2,11 +2,11 @@ import type { Buffer } from 'node:buffer'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { badRequest, outOfMemory, SMALL_CALL_BYTES } from '@cordillera/base'
-import { SocketMemoryAccount } from '../load/socket-memory-account.js'
-import { closeWithProblem } from '../problem.js'
+import { resumeUnlessLeft } from '../load/accept-starvation-guard.js'
+import { closeWithProblem } from '../messages/problem.js'
 import type { ServerDeps } from '../server-deps.js'
-import { resumeUnlessLeft } from './accept-starvation-guard.js'
 import { lateRequest } from './request-head.js'
+import { SocketMemoryAccount } from './socket-memory-account.js'
 
 /**
  * Passes the bytes of a connection to `node:http` one request at a time.

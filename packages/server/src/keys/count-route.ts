@@ -1,7 +1,7 @@
 import { type CountAnswer, CountQuery, CountSchema } from '@cordillera/api'
 import { bucketPrefixes } from '@cordillera/ranges'
-import { requireConnected } from '../connections/response.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
+import { requireConnected } from '../messages/response.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 import { scanOf, storedSpanOf } from './scan.js'

@@ -12,7 +12,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { BOUND_BYTES_MAX, isKeyspaceName, KEYSPACE_NAME_BYTES_MAX } from '@cordillera/ranges'
-import type { Encoding } from './key-codec.js'
+import type { Encoding } from '../messages/key-codec.js'
 
 /**
  * The rest of a scan. A cursor encodes all of it, so any node can continue the scan.

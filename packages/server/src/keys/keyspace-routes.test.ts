@@ -1,7 +1,7 @@
 import { ETCD_KEYSPACE, ETCD_META_KEYSPACE, encodeEtcdValue } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest'
-import { HttpFastPath } from '../connections/http-fast-path.js'
 import { RawConnection, serveFake, type TestServer } from '../testing/http-client.js'
+import { HttpFastPath } from './http-fast-path.js'
 
 const KEYS = ['default\x00a', 'default\x00\xff', 'default\x00\xff\xff', 'default\x013a', 'default.2\x00a']
 

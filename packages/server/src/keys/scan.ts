@@ -11,9 +11,9 @@ import {
   withoutValueHeader,
 } from '@cordillera/ranges'
 import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
+import { decodeKey, type EncodedEntry, type Encoding, encodeEntry } from '../messages/key-codec.js'
 import type { ServedRouter } from '../served-node.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
-import { decodeKey, type EncodedEntry, type Encoding, encodeEntry } from './key-codec.js'
 import { chosenKeyspace, DEFAULT_CHOICE } from './keyspace-parameter.js'
 
 /**

@@ -47,9 +47,9 @@ import {
 } from '@cordillera/coordination'
 import { DEFAULT_KEYSPACE, expiryMs, locksPrefix } from '@cordillera/ranges'
 import type { FastifyReply } from 'fastify'
-import { type BodyLimit, readBody } from '../connections/request-body.js'
-import { refuseTrailers } from '../keys/conditions.js'
 import { checkKeyspace } from '../keys/keyspace-parameter.js'
+import { refuseTrailers } from '../messages/conditions.js'
+import { type BodyLimit, readBody } from '../messages/request-body.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 

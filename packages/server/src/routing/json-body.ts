@@ -2,7 +2,7 @@ import { isUtf8 } from 'node:buffer'
 import { asBuffer, badRequest, type CordilleraError } from '@cordillera/base'
 import type { TObject, TSchema } from 'typebox'
 import { Check } from 'typebox/schema'
-import { quoteInput } from '../problem.js'
+import { quoteInput } from '../messages/problem.js'
 
 export interface RouteBody<Schema extends TObject = TObject> {
   readonly schema: Schema

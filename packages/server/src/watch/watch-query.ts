@@ -2,8 +2,8 @@ import type { WatchQuery } from '@cordillera/api'
 import { badRequest, keyAfter } from '@cordillera/base'
 import { BUCKET_BYTES, bucketPrefixes, hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import type { WatchPlan } from '@cordillera/router'
-import { decodeKey, nonEmpty } from '../keys/key-codec.js'
 import { scanOf } from '../keys/scan.js'
+import { decodeKey, nonEmpty } from '../messages/key-codec.js'
 
 /** Well below the minute after which proxies close a silent connection. */
 const DEFAULT_PROGRESS_MS = 10_000

@@ -3,9 +3,9 @@ import { CordilleraError, sleep } from '@cordillera/base'
 import { hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import type { WatchItem, WatchPlan } from '@cordillera/router'
 import { afterEach, expect, it, vi } from 'vitest'
+import { WatchItemEncoder } from '../services/watch-item-encoder.js'
+import { WatchStreamRegistry } from '../services/watch-stream-registry.js'
 import { RawConnection, serveFake, type TestLimits, type TestServer, testClock } from '../testing/http-client.js'
-import { WatchItemEncoder } from './watch-item-encoder.js'
-import { WatchStreamRegistry } from './watch-stream-registry.js'
 
 const SSE = { accept: 'text/event-stream' }
 const PREFIX = keyspacePrefix('default')

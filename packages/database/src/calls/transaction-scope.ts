@@ -1,7 +1,7 @@
 import { badRequest, type Clock, CordilleraError, copyError, isPromise, nextTurn } from '@cordillera/base'
 import type { Isolation } from '@cordillera/router'
-import type { WhileLocked } from '../coordination/fencing.js'
-import { LevelError } from '../level/level-error.js'
+import { LevelError } from '../level-error.js'
+import type { WhileLocked } from '../locks/fencing.js'
 import type { Durability, VersionListener } from '../options/write-options.js'
 
 /** These apply to the whole transaction. Calls on `tx` refuse `while` and `onVersion`. */

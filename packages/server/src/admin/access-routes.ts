@@ -12,12 +12,12 @@ import {
 import { badRequest, hasCode, isoTime, needsWholeParts } from '@cordillera/base'
 import { type AccessChange, DEFAULT_KEYSPACE, type Grant, type StoredToken, tokenIdOf } from '@cordillera/ranges'
 import type { FastifyRequest } from 'fastify'
-import { decodeAdminJsonKey } from '../admin/admin-key.js'
-import { encodeEntry } from '../keys/key-codec.js'
+import { hashToken, newToken } from '../access/token-secrets.js'
+import { encodeEntry } from '../messages/key-codec.js'
 import { type ApiRoute, route } from '../routing/api-route.js'
 import { checkedBody } from '../routing/json-body.js'
 import type { ServerDeps } from '../server-deps.js'
-import { hashToken, newToken } from './token-secrets.js'
+import { decodeAdminJsonKey } from './admin-key.js'
 
 const EXAMPLES: Readonly<Record<string, AccessCommand>> = {
   grant: { action: 'grant', role: 'billing', access: 'write', keyspace: 'orders', prefix: 'eu/' },

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { asBuffer, Slab } from '@cordillera/base'
 import { withExpiryMs, withoutValueHeader } from '@cordillera/ranges'
 import type { WatchItem } from '@cordillera/router'
-import { type Encoding, encodeEntry, encodeKeyOf } from '../keys/key-codec.js'
+import { type Encoding, encodeEntry, encodeKeyOf } from '../messages/key-codec.js'
 
 export interface StreamFormat {
   /** Server-sent events instead of JSON lines. */

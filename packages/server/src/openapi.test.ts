@@ -4,10 +4,10 @@ import { errorKinds, silentLogger } from '@cordillera/base'
 import { Validator } from '@seriousme/openapi-schema-validator'
 import fastify from 'fastify'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { ServerMetrics } from '../metrics/server-metrics.js'
-import { createServerDeps } from '../server-deps.js'
-import { serveFake, type TestServer, testClock } from '../testing/http-client.js'
+import { ServerMetrics } from './admin/server-metrics.js'
 import { addApiRoutes } from './app.js'
+import { createServerDeps } from './server-deps.js'
+import { serveFake, type TestServer, testClock } from './testing/http-client.js'
 
 interface Operation {
   readonly operationId: string
@@ -67,7 +67,7 @@ describe('the OpenAPI document', () => {
   })
 
   it('marks the same routes as unstable as the reference does', () => {
-    const reference = readFileSync(new URL('../../../cordillera/docs/reference.md', import.meta.url), 'utf8')
+    const reference = readFileSync(new URL('../../cordillera/docs/reference.md', import.meta.url), 'utf8')
     const listed = reference.match(/(?<=^\| `)[A-Z]+ \/v1[^`]+/gm)
     const unstable = operations().filter(({ operation }) => operation['x-unstable'])
     expect(unstable.map(({ method, path }) => `${method.toUpperCase()} ${path}`).sort()).toEqual(listed?.sort())

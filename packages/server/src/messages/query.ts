@@ -1,6 +1,6 @@
 import { badRequest, type Key } from '@cordillera/base'
-import { decodePercent } from '../keys/key-codec.js'
-import { quoteInput } from '../problem.js'
+import { decodePercent } from './key-codec.js'
+import { quoteInput } from './problem.js'
 
 /** Parses a query into byte strings, and refuses repeated names. As in forms, `+` is a space. */
 export function parseQuery(query: string): Record<string, Key> {

@@ -1,8 +1,8 @@
 import { badRequest, Cancellation, type Version } from '@cordillera/base'
 import { AbstractSnapshot } from 'abstract-level'
-import { noSyncRead } from '../level/level-error.js'
-import type { DatabaseStore, OpenSnapshot } from '../store/database-store.js'
+import { noSyncRead } from '../level-error.js'
 import { abort, unlessCancelled } from '../waiting.js'
+import type { DatabaseStore, OpenSnapshot } from './database-store.js'
 
 /** The snapshot of an iterator, or of another read. */
 export interface IteratorSnapshot {

@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
 import type { Key } from '@cordillera/base'
 import type { WriteGuard } from '@cordillera/ranges'
-import { writeConditionsOf } from '../keys/conditions.js'
-import { KV_PATH, type KvOptions, keyOfPath, parseKvOptions } from '../keys/kv-handler.js'
-import type { AllowedHosts } from './cross-site.js'
+import type { AllowedHosts } from '../access/cross-site.js'
+import { writeConditionsOf } from '../messages/conditions.js'
+import { KV_PATH, type KvOptions, keyOfPath, parseKvOptions } from './kv-handler.js'
 
 /**
  * A request that the fast path can serve:

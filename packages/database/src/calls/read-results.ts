@@ -1,12 +1,10 @@
 import type { VersionedValue } from '@cordillera/ranges'
-import type { WhileLocked } from '../coordination/fencing.js'
-import type { SnapshotOption } from '../iterators/database-snapshot.js'
+import { type Format, type Formatted, formatValue } from '../encodings/formats.js'
+import type { WhileLocked } from '../locks/fencing.js'
+import { ON_FOUND } from '../options/call-options.js'
+import type { SnapshotOption } from '../store/database-snapshot.js'
 import type { ResultOf } from '../store/database-store.js'
 import type { Cancellable } from '../waiting.js'
-import { type Format, type Formatted, formatValue } from './formats.js'
-
-/** An internal option of `get`, which gives `getEntry` the version and the expiry. */
-export const ON_FOUND = 'cordillera:onFound'
 
 /** The options of a point read, after `abstract-level` has normalized them. */
 export interface ReadOptions extends Cancellable, SnapshotOption, WhileLocked {

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net'
 import { type Clock, CordilleraError } from '@cordillera/base'
-import { closeWithProblem } from '../problem.js'
+import { closeWithProblem } from '../messages/problem.js'
 
 /**
  * How long the kernel's queue of new connections is watched. It counts as starved if it is never

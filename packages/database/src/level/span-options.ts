@@ -1,12 +1,12 @@
 import type { Span } from '@cordillera/ranges'
 import type { Snapshot, StartEndOptions } from 'classic-level'
-import type { Fixed } from '../level/call-types.js'
-import { type Encoding, encodePrefix, type Formatted } from '../level/formats.js'
-import type { Level } from '../level/guarded-level.js'
-import { checkOnlyOptions, OPTIONS } from './call-options.js'
-import { ENCODED_PREFIX, type RangeBounds } from './key-span.js'
-import type { FirstParts, KeyBounds, KeyCallOptions, KeyPrefix, SublevelOf } from './read-options.js'
-import { BOUND_NAMES, checkBound, checkBounds } from './unset-bounds.js'
+import { type Encoding, encodePrefix, type Formatted } from '../encodings/formats.js'
+import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
+import type { Fixed } from '../options/call-types.js'
+import { ENCODED_PREFIX, type RangeBounds } from '../options/key-span.js'
+import type { FirstParts, KeyBounds, KeyCallOptions, KeyPrefix, SublevelOf } from '../options/read-options.js'
+import { BOUND_NAMES, checkBound, checkBounds } from '../options/unset-bounds.js'
+import type { Level } from './guarded-level.js'
 
 /** A key, or the first parts of a compound key. */
 export type Bound<K> = Fixed<K | FirstParts<K>>

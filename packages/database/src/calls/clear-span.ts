@@ -1,7 +1,7 @@
 import { ignoreCoded, mapLimited, type Version } from '@cordillera/base'
 import { type KeySpan, occupiedParts, type ScanBounds } from '@cordillera/ranges'
-import { type PageSource, ScanPageReader } from '../iterators/scan-page-reader.js'
-import type { DatabaseStore } from './database-store.js'
+import type { DatabaseStore } from '../store/database-store.js'
+import { type PageSource, ScanPageReader } from '../store/scan-page-reader.js'
 
 export type ClearedStore = Pick<DatabaseStore, 'checkWritable' | 'splitByRange' | 'scan' | 'write'>
 

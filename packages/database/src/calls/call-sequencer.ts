@@ -1,22 +1,18 @@
 import { badRequest, type Cancellation, type Clock, type Key, type Version, waitAtMost } from '@cordillera/base'
 import type { Fence, KeySpan, VersionedValue } from '@cordillera/ranges'
 import type { WatchPlan } from '@cordillera/router'
-import { type Fencing, fencingOf, type WhileLocked } from '../coordination/fencing.js'
-import { holdsLock } from '../coordination/lock.js'
+import { type Formatted, keyOf } from '../encodings/formats.js'
+import { type Fencing, fencingOf, type WhileLocked } from '../locks/fencing.js'
+import { holdsLock } from '../locks/lock.js'
+import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from '../options/key-span.js'
+import { checkWholeNumber, type Staleness } from '../options/read-options.js'
 import {
   borrowSnapshot,
   type IteratorSnapshot,
   OpenedSnapshot,
   ownSnapshot,
   type SnapshotOption,
-} from '../iterators/database-snapshot.js'
-import { type Formatted, keyOf } from '../level/formats.js'
-import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from '../options/key-span.js'
-import { checkWholeNumber, type Staleness } from '../options/read-options.js'
-import { noteWrite } from '../transactions/self-conflict-detector.js'
-import { CANCELLATION, type Cancellable, unlessCancelled } from '../waiting.js'
-import { CallLatches, type ClearLatch, noteProgress, type SkippedLatches } from './call-latches.js'
-import { type ClearedStore, clearSpan } from './clear-span.js'
+} from '../store/database-snapshot.js'
 import {
   type Call,
   type DatabaseStore,
@@ -29,7 +25,11 @@ import {
   type StoreWatch,
   type WriteOptions,
   writeKey,
-} from './database-store.js'
+} from '../store/database-store.js'
+import { CANCELLATION, type Cancellable, unlessCancelled } from '../waiting.js'
+import { CallLatches, type ClearLatch, noteProgress, type SkippedLatches } from './call-latches.js'
+import { type ClearedStore, clearSpan } from './clear-span.js'
+import { noteWrite } from './self-conflict-detector.js'
 
 /**
  * A watch that an outage keeps from starting holds back later writes for at most this long. It

@@ -3,9 +3,9 @@ import { type ServerResponse, STATUS_CODES } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Problem } from '@cordillera/api'
 import { CordilleraError, errorKinds, type Logger } from '@cordillera/base'
-import { discardBody } from './connections/request-body.js'
-import { NO_STORE } from './connections/response.js'
-import { RETRY_AFTER_MS } from './limits.js'
+import { RETRY_AFTER_MS } from '../limits.js'
+import { discardBody } from './request-body.js'
+import { NO_STORE } from './response.js'
 
 /** Every error leaves the server through this file, as a problem document (RFC 9457). */
 

@@ -12,7 +12,7 @@ import {
   unpooledCopy,
 } from '@cordillera/base'
 import { KEY_BYTES_MAX, type Span, VALUE_BYTES_MAX } from '@cordillera/ranges'
-import { LevelError } from './level-error.js'
+import { LevelError } from '../level-error.js'
 import { LEVEL_MSGPACK, LEVEL_TUPLE } from './own-encodings.js'
 import { decodeTupleKey, TUPLE } from './tuple.js'
 

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it } from 'vitest'
-import { AllowedHosts } from './cross-site.js'
+import { AllowedHosts } from '../access/cross-site.js'
 import { type PlainRequest, readPlainRequest as readFor } from './plain-request.js'
 
 const hosts = new AllowedHosts()

@@ -8,14 +8,14 @@ import {
   SESSION_TTL_MS,
 } from '@cordillera/coordination'
 import { refuseNativeWrite } from '@cordillera/ranges'
-import type { Encoded, Fixed, Typed, ValueEncoded } from '../level/call-types.js'
-import { boundOf, type Encoding, type Encodings, formatValue, storedValueOf } from '../level/formats.js'
-import { AbortError, LevelError, notInTransaction } from '../level/level-error.js'
-import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
-import type { SublevelOf } from '../options/read-options.js'
-import type { DatabaseStore } from '../store/database-store.js'
-import { afterOpening, type Lifecycle, untilAborted } from '../waiting.js'
-import { LOSS, Lock } from './lock.js'
+import { boundOf, type Encoding, type Encodings, formatValue, storedValueOf } from './encodings/formats.js'
+import { AbortError, LevelError, notInTransaction } from './level-error.js'
+import { LOSS, Lock } from './locks/lock.js'
+import { checkOnlyOptions, OPTIONS } from './options/call-options.js'
+import type { Encoded, Fixed, Typed, ValueEncoded } from './options/call-types.js'
+import type { SublevelOf } from './options/read-options.js'
+import type { DatabaseStore } from './store/database-store.js'
+import { afterOpening, type Lifecycle, untilAborted } from './waiting.js'
 
 interface InLevel<K, V> {
   /** Use the keys, lock names and encodings of this sublevel. */

@@ -1,10 +1,10 @@
 import { ClusterSettingsSchema, NodeSchema, OperatorSchema, ProblemSchema, RangeSchema } from '@cordillera/api'
 import { type ErrorCode, errorKinds } from '@cordillera/base'
 import type { TSchema } from 'typebox'
-import { kvPathItem, LOGIN_ERRORS } from '../keys/kv-openapi.js'
-import { PROBLEM_TYPE } from '../problem.js'
-import type { ApiAnswer, ApiRoute } from './api-route.js'
-import { needsBody, type RouteBody } from './json-body.js'
+import { kvPathItem, LOGIN_ERRORS } from './keys/kv-openapi.js'
+import { PROBLEM_TYPE } from './messages/problem.js'
+import type { ApiAnswer, ApiRoute } from './routing/api-route.js'
+import { needsBody, type RouteBody } from './routing/json-body.js'
 
 export function openApiDocument(routes: readonly ApiRoute[]): object {
   const paths: Record<string, Record<string, object>> = {}

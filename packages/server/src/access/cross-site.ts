@@ -2,7 +2,7 @@ import type { IncomingMessage } from 'node:http'
 import { isIP, isIPv6 } from 'node:net'
 import { badRequest, type CordilleraError } from '@cordillera/base'
 import { isConsoleVisit } from '../console-file-server.js'
-import { quoteInput } from '../problem.js'
+import { quoteInput } from '../messages/problem.js'
 
 /**
  * Keeps a malicious web page from using a visitor's browser to reach a node.

@@ -5,8 +5,8 @@ import { connect } from 'node:net'
 import type { RangesPage, ScanAnswer } from '@cordillera/api'
 import { CordilleraError, Deferred } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
-import { range } from '../testing/fake-node.js'
-import { type Answer, serveFake, type TestServer } from '../testing/http-client.js'
+import { range } from './testing/fake-node.js'
+import { type Answer, serveFake, type TestServer } from './testing/http-client.js'
 
 let served: TestServer
 beforeAll(async () => {

@@ -1,7 +1,7 @@
 /** Adds the key to a `LEVEL_DECODE_ERROR`, which `abstract-level` reports without it. */
 import { asBuffer, type Key } from '@cordillera/base'
+import { LevelError } from '../level-error.js'
 import { decodeKey, type Encoding, type Encodings, type Formatted, formatKey } from './formats.js'
-import { LevelError } from './level-error.js'
 
 interface Options {
   readonly valueEncoding?: unknown

@@ -2,8 +2,8 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError, keyFromBytes, keyFromText } from '@cordillera/base'
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { parseQuery, splitTarget } from '../connections/query.js'
 import { decodeKeyPath, decodePercent, encodeEntry } from './key-codec.js'
+import { parseQuery, splitTarget } from './query.js'
 
 const bytes = fc.uint8Array({ minLength: 1, maxLength: 64 })
 const text = fc.string({ unit: 'grapheme', minLength: 1, maxLength: 64 })

@@ -2,8 +2,8 @@ import { setImmediate } from 'node:timers/promises'
 import { CordilleraError, type Key } from '@cordillera/base'
 import { type KeySpan, type ScanPlan, spanContains } from '@cordillera/ranges'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
+import type { DatabaseStore, WriteOperation } from '../store/database-store.js'
 import { clearSpan } from './clear-span.js'
-import type { DatabaseStore, WriteOperation } from './database-store.js'
 
 /** A fake store with three ranges. The second has more keys than fit into one batch. */
 const BORDERS = ['a', 'g', 'n', 'z']

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { WatchItem } from '@cordillera/router'
 import { expect, test } from 'vitest'
-import { encodeEntry } from '../keys/key-codec.js'
+import { encodeEntry } from '../messages/key-codec.js'
 import { type StreamFormat, WatchItemEncoder } from './watch-item-encoder.js'
 
 const FORMAT: StreamFormat = { isEventStream: false, restartId: '', encoding: 'text', values: true, prefixLength: 0 }

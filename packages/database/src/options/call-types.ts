@@ -9,8 +9,8 @@
  * In the first one, `put` takes `V | VDefault`, so that a literal is not widened out of a union.
  */
 import type { AbstractBatchOperation, AbstractDatabaseHooks, AbstractOpenOptions } from 'abstract-level'
-import type { FirstParts, SublevelOf } from '../options/read-options.js'
-import type { AddOperation, CheckOperation } from '../options/write-options.js'
+import type { FirstParts, SublevelOf } from './read-options.js'
+import type { AddOperation, CheckOperation } from './write-options.js'
 
 /**
  * The type `T`. The compiler checks an argument against it, but does not infer `T` from the

@@ -1,7 +1,7 @@
 import { everyTick, type MemoryPool, type RequestCounter, type Timer } from '@cordillera/base'
 import type { MetricInfo } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
-import { DurationHistogram, type Series } from './duration-histogram.js'
+import { DurationHistogram, type Series } from '../services/duration-histogram.js'
 
 const LOG_SYNC_BUCKETS_SECONDS = [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 5]
 const LOOP_DELAY_BUCKETS_SECONDS = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5]

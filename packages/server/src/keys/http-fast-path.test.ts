@@ -2,12 +2,12 @@ import { Buffer } from 'node:buffer'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import type { IncomingMessage } from 'node:http'
 import { afterEach, expect, it, vi } from 'vitest'
+import { AllowedHosts } from '../access/cross-site.js'
+import { SerialHttpConnections } from '../connections/serial-http-connection.js'
 import { PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX } from '../limits.js'
+import { AcceptStarvationGuard } from '../load/accept-starvation-guard.js'
 import { RawConnection, serveFake, type TestLimits, type TestServer, testClock } from '../testing/http-client.js'
-import { AcceptStarvationGuard } from './accept-starvation-guard.js'
-import { AllowedHosts } from './cross-site.js'
 import { readPlainRequest } from './plain-request.js'
-import { SerialHttpConnections } from './serial-http-connection.js'
 
 let served: TestServer
 let connection: RawConnection
