@@ -1,10 +1,10 @@
 import { AsyncResource } from 'node:async_hooks'
-import { badRequest, type Cancellation, Deferred, type Key } from '@cordillera/base'
-import type { CallSequencer } from '../calls/call-sequencer.js'
+import { badRequest, type Cancellation, Deferred } from '@cordillera/base'
 import { noteWrite } from '../calls/self-conflict-detector.js'
 import { formatKey } from '../encodings/formats.js'
 import { copyIfDeferred } from '../encodings/own-bytes.js'
-import { type Level, reported, SCOPE, startWrite } from '../level/guarded-level.js'
+import { type DatabaseHost, levelOf, storedKeyOf } from '../level/database-host.js'
+import { reported, SCOPE, startWrite } from '../level/guarded-level.js'
 import { notOpen } from '../level/not-open.js'
 import { fencingOf } from '../locks/fencing.js'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
@@ -18,34 +18,23 @@ import { lifetimeOf, runChange, type UpdateCall, type UpdateOptions, type Update
 
 type Options = UpdateOptions<unknown, unknown>
 
-/** The private parts of a database that `update` needs. */
-export interface UpdateHost extends TransactionProxyDeps<HookedView> {
-  readonly db: Level & TransactionProxyDeps<HookedView>['db']
-  readonly calls: CallSequencer
-  opened(): DatabaseStore
-  levelOf(sublevel: unknown): Level
-  storedKeyOf(key: unknown, options: Options): Key
-  syncIf<Result>(sync: boolean | undefined, write: Promise<Result>): Promise<Result>
-}
-
 /** Implements `Cordillera.update` for one database or transaction. */
 export class UpdateExecutor {
-  readonly #host: UpdateHost
+  readonly #host: DatabaseHost
   readonly #queues: KeyUpdateQueues
 
-  constructor(host: UpdateHost) {
-    const { db, prefix, createView } = host
+  constructor(host: DatabaseHost, views: TransactionProxyDeps<HookedView>) {
     this.#host = host
-    this.#queues = new KeyUpdateQueues(host.calls, { db, prefix, createView })
+    this.#queues = new KeyUpdateQueues(host.calls, views)
   }
 
   update(key: unknown, change: UpdateCall['change'], given: Options | null | undefined): Promise<unknown> {
-    const { db, levelOf } = this.#host
+    const { db } = this.#host
     return reported(db, async () => {
       if (typeof change !== 'function') throw badRequest('the second argument of update() must be a function')
       const options = { ...checkOptions('update()', OPTIONS.update, given) }
       this.#check(options)
-      const level = levelOf(options.sublevel)
+      const level = levelOf(db, options.sublevel)
       key = copyIfDeferred(level, key)
       const start = (cancellation?: Cancellation) => {
         const context = new AsyncResource('CordilleraUpdate')
@@ -70,14 +59,15 @@ export class UpdateExecutor {
     options: Options,
     { level, change, cancellation, context }: Pick<UpdateCall, 'level' | 'change' | 'cancellation' | 'context'>,
   ): Promise<UpdateResult> {
-    const { db, prefix, opened, storedKeyOf, syncIf } = this.#host
+    const { db, span, opened, syncIf } = this.#host
+    const prefix = span.start
     const store = opened()
     if (level.status !== 'open') throw notOpen(level)
     const { signal: _signal, sublevel: _sublevel, onVersion, while: lock, sync, ...putOptions } = options
-    const storedKey = storedKeyOf(given, options)
+    const storedKey = storedKeyOf(db, prefix, given, options)
     const valueEncoding = level.valueEncoding(options.valueEncoding)
     const key = (): unknown => {
-      if (typeof given !== 'object' || storedKeyOf(given, options) === storedKey) return given
+      if (typeof given !== 'object' || storedKeyOf(db, prefix, given, options) === storedKey) return given
       // The application has reused its buffer or array since the call.
       const encoding = level.keyEncoding(options.keyEncoding)
       return encoding.decode(formatKey(storedKey, prefix.length + (level.prefix?.length ?? 0), encoding.format))
