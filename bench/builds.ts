@@ -1,8 +1,8 @@
 import { join } from 'node:path'
-import { LocalCluster } from '../tools/local-cluster.js'
-import { moduleUrlOf, otherBuilds, THIS_BUILD } from './support/checkouts.js'
-import { compare } from './support/compare.js'
-import { readFlags } from './support/flags.js'
+import { LocalCluster } from '../tools/local-cluster.ts'
+import { moduleUrlOf, otherBuilds, THIS_BUILD } from './support/checkouts.ts'
+import { compare } from './support/compare.ts'
+import { readFlags } from './support/flags.ts'
 import {
   type ClusterSubject,
   clientLoad,
@@ -11,10 +11,10 @@ import {
   httpLoad,
   openConnectClient,
   startHttpClient,
-} from './support/loads.js'
-import { ROUND_OPTIONS } from './support/rounds.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import { formatRows } from './support/summary.js'
+} from './support/loads.ts'
+import { ROUND_OPTIONS } from './support/rounds.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import { formatRows } from './support/summary.ts'
 
 /**
  * Compares this build with other checkouts, using one cluster per build. Ratios are relative to

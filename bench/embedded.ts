@@ -5,18 +5,18 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { ClassicLevel } from 'classic-level'
 import { open } from 'cordillera'
-import { cpuSecondsOf } from '../tools/local-cluster.js'
-import { compiled } from '../tools/paths.js'
-import { type CpuUser, compare } from './support/compare.js'
-import { namesOf, readFlags } from './support/flags.js'
-import { anyOf, KEY_KINDS } from './support/keys.js'
-import type { Timing } from './support/latencies.js'
-import { measureOwnRate } from './support/own-rate.js'
-import { ROUND_OPTIONS } from './support/rounds.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import { formatRows, median } from './support/summary.js'
-import { diskBytes } from './support/usage.js'
-import { VALUE_KINDS, valuePool } from './support/values.js'
+import { cpuSecondsOf } from '../tools/local-cluster.ts'
+import type { Load } from './embedded/disk-process.ts'
+import { type CpuUser, compare } from './support/compare.ts'
+import { namesOf, readFlags } from './support/flags.ts'
+import { anyOf, KEY_KINDS } from './support/keys.ts'
+import type { Timing } from './support/latencies.ts'
+import { measureOwnRate } from './support/own-rate.ts'
+import { ROUND_OPTIONS } from './support/rounds.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import { formatRows, median } from './support/summary.ts'
+import { diskBytes } from './support/usage.ts'
+import { VALUE_KINDS, valuePool } from './support/values.ts'
 
 /**
  * Compares an embedded database with `classic-level` on the same disk and the same keys and values.
@@ -94,7 +94,13 @@ const INDEXED_SCENARIOS = [1, 64].map((chains) => ({
 const COSTS = [
   { name: 'start-new (ms)', rounds: 3 * flags.rounds, folder: (round: number) => `new-${round}` },
   { name: 'start-again (ms)', rounds: 3 * flags.rounds, folder: () => 'again' },
-  { name: 'start-many (ms)', rounds: 1, folder: () => 'many', script: 'many-starts', args: [`${30 * flags.rounds}`] },
+  {
+    name: 'start-many (ms)',
+    rounds: 1,
+    folder: () => 'many',
+    script: 'many-starts.ts',
+    args: [`${30 * flags.rounds}`],
+  },
   { name: 'memory (MiB)', rounds: 1, folder: () => 'memory', args: [`${flags.entries}`] },
 ]
 
@@ -161,8 +167,8 @@ async function measureRates(directory: string, scenarios: Scenario[], sync: bool
 
 /** Lower is better. Each figure comes from a new process. */
 function measureCosts(directory: string) {
-  return COSTS.filter(isSelected).map(({ name, rounds, folder, script = 'fresh-process', args = [] }) => {
-    const file = fileURLToPath(new URL(`embedded/${script}.js`, import.meta.url))
+  return COSTS.filter(isSelected).map(({ name, rounds, folder, script = 'fresh-process.js', args = [] }) => {
+    const file = fileURLToPath(new URL(`embedded/${script}`, import.meta.url))
     const costOf = (library: string, round: number) =>
       Number(execFileSync(process.execPath, [file, library, join(directory, library, folder(round)), ...args]))
     const pairs = Array.from({ length: rounds }, (_, round) => [
@@ -176,14 +182,13 @@ function measureCosts(directory: string) {
 
 /** Loads each database in one process, and opens it again in another. */
 function measureDisk(directory: string) {
-  const script = fileURLToPath(compiled('bench/embedded/disk-process.ts'))
+  const script = fileURLToPath(new URL('embedded/disk-process.ts', import.meta.url))
   const [ours, theirs] = ['cordillera', 'classic-level'].map((library) => {
     const path = join(directory, library, 'disk')
-    const run = (...args: string[]) => Number(execFileSync(process.execPath, [script, library, path, ...args]))
-    const startMs = performance.now()
-    const written = run(flags.values, `${flags.stored}`)
+    const run = (...args: string[]) => JSON.parse(`${execFileSync(process.execPath, [script, library, path, ...args])}`)
+    const { seconds, written }: Load = run(flags.values, `${flags.stored}`)
     const figures = {
-      'sorted load (s)': (performance.now() - startMs) / 1_000,
+      'sorted load (s)': seconds,
       'keys and values (MB)': (flags.stored * (KEY_KINDS.user(0).length + meanBytes)) / 1e6,
       'on disk (MB)': diskBytes(path) / 1e6,
       'written by the load (MB)': written / 1e6,

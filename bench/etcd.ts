@@ -1,10 +1,10 @@
 import { join } from 'node:path'
-import { LocalCluster } from '../tools/local-cluster.js'
-import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.js'
-import { type GoJobs, openGoClient } from './etcd/go-client.js'
-import { compare, type Load } from './support/compare.js'
-import { readFlags } from './support/flags.js'
-import type { JobProcess } from './support/job-process.js'
+import { LocalCluster } from '../tools/local-cluster.ts'
+import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.ts'
+import { type GoJobs, openGoClient } from './etcd/go-client.ts'
+import { compare, type Load } from './support/compare.ts'
+import { readFlags } from './support/flags.ts'
+import type { JobProcess } from './support/job-process.ts'
 import {
   changeSettings,
   clientLoad,
@@ -15,10 +15,10 @@ import {
   type LoadFigures,
   openConnectClient,
   startHttpClient,
-} from './support/loads.js'
-import { ROUND_OPTIONS } from './support/rounds.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import { formatRows } from './support/summary.js'
+} from './support/loads.ts'
+import { ROUND_OPTIONS } from './support/rounds.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import { formatRows } from './support/summary.ts'
 
 interface Subject extends HttpSubject {
   name: string

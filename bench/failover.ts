@@ -1,12 +1,12 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { RangesPage } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
-import { LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
-import { readFlags } from './support/flags.js'
-import { httpSender } from './support/http-sender.js'
-import { ROUND_OPTIONS, steadyMedians } from './support/rounds.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import { formatRows, median } from './support/summary.js'
+import { LocalCluster, type NodeProcess } from '../tools/local-cluster.ts'
+import { readFlags } from './support/flags.ts'
+import { httpSender } from './support/http-sender.ts'
+import { ROUND_OPTIONS, steadyMedians } from './support/rounds.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import { formatRows, median } from './support/summary.ts'
 
 /**
  * Measures how long writes stall when the node with the most leaders goes down. Clients write to

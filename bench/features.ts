@@ -1,15 +1,14 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { LocalCluster } from '../tools/local-cluster.js'
-import { compiled } from '../tools/paths.js'
-import type { CallerJobs, Target } from './features/caller-process.js'
-import { FEATURES, type FeatureName } from './features/list.js'
-import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.js'
-import { type CpuUser, waitUntilIdle } from './support/compare.js'
-import { namesOf, readFlags } from './support/flags.js'
-import { JobProcess } from './support/job-process.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import { formatRows, median } from './support/summary.js'
+import { LocalCluster } from '../tools/local-cluster.ts'
+import type { CallerJobs, Target } from './features/caller-process.ts'
+import { FEATURES, type FeatureName } from './features/list.ts'
+import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.ts'
+import { type CpuUser, waitUntilIdle } from './support/compare.ts'
+import { namesOf, readFlags } from './support/flags.ts'
+import { JobProcess } from './support/job-process.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import { formatRows, median } from './support/summary.ts'
 
 /**
  * Measures the CPU time per item of each feature through each interface, on a small and a ten times
@@ -72,7 +71,10 @@ function directoryOf(name: string) {
 }
 
 async function startCaller(target: Target): Promise<Subject> {
-  const caller = JobProcess.fork<CallerJobs>(compiled('bench/features/caller-process.ts'), target.build.runtimeFlags)
+  const caller = JobProcess.fork<CallerJobs>(
+    new URL('features/caller-process.ts', import.meta.url),
+    target.build.runtimeFlags,
+  )
   callers.push(caller)
   await caller.do({ kind: 'open', target })
   return { target, caller }

@@ -1,13 +1,13 @@
 import { execFileSync } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
-import { LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
-import type { PhaseFigures } from './overload/generator.js'
-import { type LoadOptions, SteadyLoad } from './overload/steady-load.js'
-import { WRITE_KINDS } from './overload/write-kinds.js'
-import { namesOf, readFlags } from './support/flags.js'
-import { ROUND_OPTIONS, steadyMedians } from './support/rounds.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import { formatRows } from './support/summary.js'
+import { LocalCluster, type NodeProcess } from '../tools/local-cluster.ts'
+import type { PhaseFigures } from './overload/generator.ts'
+import { type LoadOptions, SteadyLoad } from './overload/steady-load.ts'
+import { WRITE_KINDS } from './overload/write-kinds.ts'
+import { namesOf, readFlags } from './support/flags.ts'
+import { ROUND_OPTIONS, steadyMedians } from './support/rounds.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import { formatRows } from './support/summary.ts'
 
 /**
  * Offers more writes than the cluster can handle. A closed loop first finds a base rate. An open

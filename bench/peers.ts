@@ -1,16 +1,15 @@
 import { join } from 'node:path'
-import { compiled } from '../tools/paths.js'
-import type { StoreJobs } from './peers/store-process.js'
-import { isInstalled, PEERS, type PeerName } from './peers/stores.js'
-import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.js'
-import { compare } from './support/compare.js'
-import { TEXT_LENGTH } from './support/documents.js'
-import { namesOf, readFlags } from './support/flags.js'
-import { JobProcess } from './support/job-process.js'
-import type { Timing } from './support/latencies.js'
-import { ROUND_OPTIONS } from './support/rounds.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import { formatRows } from './support/summary.js'
+import type { StoreJobs } from './peers/store-process.ts'
+import { isInstalled, PEERS, type PeerName } from './peers/stores.ts'
+import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.ts'
+import { compare } from './support/compare.ts'
+import { TEXT_LENGTH } from './support/documents.ts'
+import { namesOf, readFlags } from './support/flags.ts'
+import { JobProcess } from './support/job-process.ts'
+import type { Timing } from './support/latencies.ts'
+import { ROUND_OPTIONS } from './support/rounds.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import { formatRows } from './support/summary.ts'
 
 /**
  * Compares an embedded database with other checkouts, and with the peers that are installed. Each
@@ -77,6 +76,6 @@ try {
 
 function subjectOf(source: Build | PeerName) {
   const { name, runtimeFlags } = typeof source === 'string' ? { name: source, runtimeFlags: [] } : source
-  const store = JobProcess.fork<StoreJobs>(compiled('bench/peers/store-process.ts'), runtimeFlags)
+  const store = JobProcess.fork<StoreJobs>(new URL('peers/store-process.ts', import.meta.url), runtimeFlags)
   return { name, source, store, nodes: [store] }
 }

@@ -1,14 +1,14 @@
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
-import { compiled, ROOT } from '../tools/paths.js'
-import { PROGRAMS, type ProgramName } from './programs/list.js'
-import type { ProgramJobs, Step } from './programs/program-process.js'
-import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.js'
-import { namesOf, readFlags } from './support/flags.js'
-import { JobProcess } from './support/job-process.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import { formatRows, mean, median, sum } from './support/summary.js'
+import { ROOT } from '../tools/paths.ts'
+import { PROGRAMS, type ProgramName } from './programs/list.ts'
+import type { ProgramJobs, Step } from './programs/program-process.ts'
+import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.ts'
+import { namesOf, readFlags } from './support/flags.ts'
+import { JobProcess } from './support/job-process.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import { formatRows, mean, median, sum } from './support/summary.ts'
 
 /**
  * Runs programs from npm on `classic-level`, on this build and on other checkouts. Each run has a
@@ -76,7 +76,10 @@ async function measure(program: ProgramName, sync: boolean): Promise<Rounds[]> {
 async function runOnce(program: ProgramName, build: Build | undefined, sync: boolean): Promise<Step[]> {
   const directory = mkdtempSync(join(runDirectory, 'store-'))
   const packagesUrl = pathToFileURL(join(flags.packages, 'package.json')).href
-  const child = JobProcess.fork<ProgramJobs>(compiled('bench/programs/program-process.ts'), build?.runtimeFlags)
+  const child = JobProcess.fork<ProgramJobs>(
+    new URL('programs/program-process.ts', import.meta.url),
+    build?.runtimeFlags,
+  )
   try {
     return await child.do({ kind: 'run', program, build, sync, size: flags.size, directory, packagesUrl })
   } finally {

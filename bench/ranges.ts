@@ -4,10 +4,10 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { Overview } from '@cordillera/api'
 import { type Cordillera, connect } from 'cordillera'
-import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
-import { compare, cpuSecondsOfAll, waitUntilIdle } from './support/compare.js'
-import { readFlags } from './support/flags.js'
-import { anyOf, type Method } from './support/keys.js'
+import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.ts'
+import { compare, cpuSecondsOfAll, waitUntilIdle } from './support/compare.ts'
+import { readFlags } from './support/flags.ts'
+import { anyOf, type Method } from './support/keys.ts'
 import {
   type ClusterSubject,
   changeSettings,
@@ -18,10 +18,10 @@ import {
   type LoadTiming,
   openConnectClient,
   startHttpClient,
-} from './support/loads.js'
-import { ROUND_OPTIONS, steadyMedians } from './support/rounds.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import { type Column, formatRows, median } from './support/summary.js'
+} from './support/loads.ts'
+import { ROUND_OPTIONS, steadyMedians } from './support/rounds.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import { type Column, formatRows, median } from './support/summary.ts'
 
 /**
  * Does the same work on clusters with more and more ranges. The smallest is the control. They all

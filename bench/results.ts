@@ -1,9 +1,8 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import { compiled } from '../tools/paths.js'
-import { COMMANDS } from './results/commands.js'
-import { readFlags } from './support/flags.js'
+import { COMMANDS } from './results/commands.ts'
+import { readFlags } from './support/flags.ts'
 
 /** Runs every command whose figures the documents cite. It goes on after a failure. */
 const flags = readFlags('results', {
@@ -11,7 +10,7 @@ const flags = readFlags('results', {
   each: { help: 'time limit of one command, in minutes', default: 30 },
 })
 
-const RUN = fileURLToPath(compiled('bench/run.ts'))
+const RUN = fileURLToPath(new URL('run.ts', import.meta.url))
 const endMs = performance.now() + flags.minutes * 60_000
 
 const outcomes: string[] = []

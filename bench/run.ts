@@ -1,5 +1,5 @@
 import { cpus } from 'node:os'
-import { commit } from './support/commit.js'
+import { commit } from './support/commit.ts'
 
 /** `npm run bench -- [NAME] [options]` runs one benchmark. `--list` shows them all. */
 const BENCHMARKS = {
@@ -26,7 +26,7 @@ if (args[0] === '--list' || args[0] === '--help') {
   // Exit handlers end the nodes and delete their data.
   for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1))
   console.log(`Commit ${commit()}, Node.js ${process.version}, ${cpus().length} cores (${cpus()[0]?.model})\n`)
-  await import(`./${name}.js`)
+  await import(`./${name}.ts`)
 } else {
   console.error(`Unknown benchmark "${name}". Use --list to see all benchmarks.`)
   process.exitCode = 1

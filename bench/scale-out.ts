@@ -1,18 +1,18 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { compiled, ROOT } from '../tools/paths.js'
-import { etcdVersion } from './etcd/etcd-cluster.js'
-import { etcdSizesOf, FIRST_NODES, OPTIONS, type Plan, planOf } from './scale-out/cases.js'
-import { CPU_OPTIONS, runCpuCases } from './scale-out/cpu/run.js'
-import { type CaseRecord, figuresOf, type Step } from './scale-out/figures.js'
-import { makeLogsDirectory, runInLab } from './scale-out/lab.js'
-import type { LabJobs, LinksJob } from './scale-out/lab-process.js'
-import { limitPerSec } from './scale-out/limit.js'
-import { publicationOf, publishedRecords } from './scale-out/publication.js'
-import { describePlan, formatStep, formatSummary, STEP_TITLES } from './scale-out/report.js'
-import { commit } from './support/commit.js'
-import { type Flags, readFlags } from './support/flags.js'
-import type { JobProcess } from './support/job-process.js'
+import { ROOT } from '../tools/paths.ts'
+import { etcdVersion } from './etcd/etcd-cluster.ts'
+import { etcdSizesOf, FIRST_NODES, OPTIONS, type Plan, planOf } from './scale-out/cases.ts'
+import { CPU_OPTIONS, runCpuCases } from './scale-out/cpu/run.ts'
+import { type CaseRecord, figuresOf, type Step } from './scale-out/figures.ts'
+import { makeLogsDirectory, runInLab } from './scale-out/lab.ts'
+import type { LabJobs, LinksJob } from './scale-out/lab-process.ts'
+import { limitPerSec } from './scale-out/limit.ts'
+import { publicationOf, publishedRecords } from './scale-out/publication.ts'
+import { describePlan, formatStep, formatSummary, STEP_TITLES } from './scale-out/report.ts'
+import { commit } from './support/commit.ts'
+import { type Flags, readFlags } from './support/flags.ts'
+import type { JobProcess } from './support/job-process.ts'
 
 /**
  * Grows a cluster under load. Each node has a slow link of its own in the network lab, so a node
@@ -24,7 +24,7 @@ import type { JobProcess } from './support/job-process.js'
 const PUBLISH = { publish: { help: 'write records into the page of results', default: false } }
 const CPU = { cpu: { help: 'limit CPU time instead of links; add --help for its options', default: false } }
 
-const LAB_PROCESS = compiled('bench/scale-out/lab-process.ts')
+const LAB_PROCESS = new URL('scale-out/lab-process.ts', import.meta.url)
 
 if (process.argv.includes('--publish')) publish(readFlags('scale-out --publish RECORD…', PUBLISH).positionals)
 else if (process.argv.includes('--cpu')) await runCpuCases(readFlags('scale-out', { ...CPU, ...CPU_OPTIONS }))

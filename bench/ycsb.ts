@@ -1,15 +1,14 @@
-import { compiled } from '../tools/paths.js'
-import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.js'
-import { type CpuUser, waitUntilIdle } from './support/compare.js'
-import { namesOf, readFlags } from './support/flags.js'
-import { JobProcess } from './support/job-process.js'
-import { clientLoad } from './support/loads.js'
-import { makeRunDirectory } from './support/run-directory.js'
-import type { YcsbJobs } from './ycsb/client-process.js'
-import { METERING } from './ycsb/metering.js'
-import { type Row, report } from './ycsb/report.js'
-import { SYSTEMS, type SystemName } from './ycsb/systems.js'
-import { needsRecords, RECORDS_MIN, WORKLOADS, type WorkloadName } from './ycsb/workloads.js'
+import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.ts'
+import { type CpuUser, waitUntilIdle } from './support/compare.ts'
+import { namesOf, readFlags } from './support/flags.ts'
+import { JobProcess } from './support/job-process.ts'
+import { clientLoad } from './support/loads.ts'
+import { makeRunDirectory } from './support/run-directory.ts'
+import type { YcsbJobs } from './ycsb/client-process.ts'
+import { METERING } from './ycsb/metering.ts'
+import { type Row, report } from './ycsb/report.ts'
+import { SYSTEMS, type SystemName } from './ycsb/systems.ts'
+import { needsRecords, RECORDS_MIN, WORKLOADS, type WorkloadName } from './ycsb/workloads.ts'
 
 /** Runs the YCSB workloads, bank transfers and metering on each chosen system that is installed. */
 const NAMES = namesOf(WORKLOADS)
@@ -73,7 +72,7 @@ async function prepare(system: SystemName, build: Build) {
   if (name === undefined) return console.log(`${system} is not installed, so it is left out`)
   console.log(`starting ${name}`)
   const { addresses, ...servers } = await start(directory, { ...flags, build })
-  const client = JobProcess.fork<YcsbJobs>(compiled('bench/ycsb/client-process.ts'), build.runtimeFlags)
+  const client = JobProcess.fork<YcsbJobs>(new URL('ycsb/client-process.ts', import.meta.url), build.runtimeFlags)
   const subject: Subject = { name, replicas, operations: [], client, ...servers }
   subjects.push(subject)
   subject.operations = await client.do({ kind: 'open', system, addresses, flags: { ...flags, build } })

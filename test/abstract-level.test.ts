@@ -1,5 +1,5 @@
 import { test } from 'vitest'
-import { expectSuiteToPass } from './support/abstract-level.js'
+import { expectSuiteToPass } from './support/abstract-level.ts'
 
 test("abstract-level's own suite passes on an embedded node", () => expectSuiteToPass('embedded'))
 

@@ -10,9 +10,9 @@ import type { Keyspaces, RangesPage, ScanAnswer } from '@cordillera/api'
 import { connect } from 'cordillera'
 import * as fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
-import { asHttpRequest, grants, isAllowed, KEYSPACES, operations, ROLES, runOnClient } from './support/access-model.js'
-import { afterTest } from './support/scratch.js'
+import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.ts'
+import { asHttpRequest, grants, isAllowed, KEYSPACES, operations, ROLES, runOnClient } from './support/access-model.ts'
+import { afterTest } from './support/scratch.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'cordillera-test-'))
 const tlsDir = join(directory, 'certs/client')

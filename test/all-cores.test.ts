@@ -1,9 +1,9 @@
 import { Agent } from 'node:http'
 import { expect, test } from 'vitest'
-import { eventually } from './support/eventually.js'
-import { put, send } from './support/http-client.js'
-import { CLEAN_EXIT, command, killMachine, newMachines, nodesOf, untilAllHoldReplicas } from './support/machines.js'
-import { prefixInRange } from './support/range-keys.js'
+import { eventually } from './support/eventually.ts'
+import { put, send } from './support/http-client.ts'
+import { CLEAN_EXIT, command, killMachine, newMachines, nodesOf, untilAllHoldReplicas } from './support/machines.ts'
+import { prefixInRange } from './support/range-keys.ts'
 
 test('two processes act as one node, and lose nothing when they are killed', async () => {
   const machine = (await newMachines(1))[0]!

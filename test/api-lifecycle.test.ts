@@ -3,8 +3,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from 'cordillera'
 import { type SimulatedMachine, type SimulateOptions, type Simulation, simulate } from 'cordillera/simulate'
 import { expect, test } from 'vitest'
-import { inRealTime, type Outage, runLifecycle, type Target } from './support/lifecycle-model.js'
-import { forkOwner, scratchDirectory } from './support/scratch.js'
+import { inRealTime, type Outage, runLifecycle, type Target } from './support/lifecycle-model.ts'
+import { forkOwner, scratchDirectory } from './support/scratch.ts'
 
 /**
  * Calls stay truthful while an application opens, aborts and closes; see `lifecycle-model.ts`.

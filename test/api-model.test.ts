@@ -1,10 +1,10 @@
 import { connect, open } from 'cordillera'
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { compareWithModel, programs, type Target } from './support/api-model.js'
-import { inRealTime } from './support/lifecycle-model.js'
-import { closedAfterTest, scratchDirectory, startCluster, startOwner } from './support/scratch.js'
-import { sized } from './support/sized.js'
+import { compareWithModel, programs, type Target } from './support/api-model.ts'
+import { inRealTime } from './support/lifecycle-model.ts'
+import { closedAfterTest, scratchDirectory, startCluster, startOwner } from './support/scratch.ts'
+import { sized } from './support/sized.ts'
 
 /** Every way to reach a database must behave like the same naive model; see `api-model.ts`. */
 

@@ -6,13 +6,12 @@ import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { connect, open, restore } from 'cordillera'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.js'
-import { compiled } from '../tools/paths.js'
-import { changeAccess } from './support/change-access.js'
-import { etcdClient } from './support/etcd.js'
-import { eventually } from './support/eventually.js'
-import { cli } from './support/run-script.js'
-import { afterTest, closedAfterTest, scratchDirectory, startCluster } from './support/scratch.js'
+import { bin, type NodeProcess } from '../tools/local-cluster.ts'
+import { changeAccess } from './support/change-access.ts'
+import { etcdClient } from './support/etcd.ts'
+import { eventually } from './support/eventually.ts'
+import { cli } from './support/run-script.ts'
+import { afterTest, closedAfterTest, scratchDirectory, startCluster } from './support/scratch.ts'
 
 test('after all disks are lost, an old token reads its keys in a new cluster, and no others', async () => {
   const [backups, tokenFile] = ['backups', 'token'].map((name) => join(scratchDirectory(), name)) as [string, string]
@@ -197,7 +196,7 @@ test('follow leaves the directory to the application, and waits through its rest
 
 test('a sharer finishes its backup when the owner is killed', async () => {
   const [data, backups] = [scratchDirectory(), scratchDirectory()]
-  const owner = fork(fileURLToPath(compiled('test/support/sharing-process.ts')), [data])
+  const owner = fork(fileURLToPath(new URL('support/sharing-process.ts', import.meta.url)), [data])
   afterTest(() => void owner.kill('SIGKILL'))
   owner.send('open')
   await once(owner, 'message')
@@ -221,7 +220,7 @@ test('a sharer finishes its backup when the owner is killed', async () => {
 
 test('SIGTERM ends a backup whose database does not answer', async () => {
   const [data, backups] = [scratchDirectory(), scratchDirectory()]
-  const owner = fork(fileURLToPath(compiled('test/support/sharing-process.ts')), [data])
+  const owner = fork(fileURLToPath(new URL('support/sharing-process.ts', import.meta.url)), [data])
   afterTest(() => void owner.kill('SIGKILL'))
   owner.send('open')
   await once(owner, 'message')

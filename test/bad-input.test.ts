@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import { connect } from 'node:net'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { exchange, get, put, type SendOptions, send } from './support/http-client.js'
-import { NodeUnderAttack } from './support/node-under-attack.js'
+import { exchange, get, put, type SendOptions, send } from './support/http-client.ts'
+import { NodeUnderAttack } from './support/node-under-attack.ts'
 
 /** A bad HTTP request gets an error code, writes nothing, and does not harm the node. */
 const KEY_BYTES_MAX = 4096

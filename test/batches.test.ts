@@ -1,10 +1,10 @@
 import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
-import type { LocalCluster } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { exchange, NotSentError, send } from './support/http-client.js'
-import { startCluster } from './support/scratch.js'
-import { sized } from './support/sized.js'
+import type { LocalCluster } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { exchange, NotSentError, send } from './support/http-client.ts'
+import { startCluster } from './support/scratch.ts'
+import { sized } from './support/sized.ts'
 
 /**
  * The bank test: batches transfer money between accounts in different ranges. Every read must see
@@ -26,6 +26,7 @@ const COUNTER = `${keyAtFraction(0.5)}-transfers`
 const keyOf = (i: number): string => `${keyAtFraction(i / ACCOUNTS)}-account`
 
 class BankWorkload {
+  readonly cluster: LocalCluster
   readonly counts = { transfers: 0, conflicts: 0, unknown: 0, refused: 0, audits: 0, unread: 0, pipelined: 0 }
   /** The marker keys that acknowledged transfers wrote. */
   readonly marks: string[] = []
@@ -33,7 +34,9 @@ class BankWorkload {
   isStopped = false
   #marks = 0
 
-  constructor(readonly cluster: LocalCluster) {}
+  constructor(cluster: LocalCluster) {
+    this.cluster = cluster
+  }
 
   async work(client: number): Promise<void> {
     for (let turn = client; !this.isStopped; turn++) {

@@ -1,7 +1,7 @@
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { prefixInRange } from './support/range-keys.js'
-import { afterTest, newNode, startCluster } from './support/scratch.js'
+import { prefixInRange } from './support/range-keys.ts'
+import { afterTest, newNode, startCluster } from './support/scratch.ts'
 
 const KEYS = Array.from({ length: 16 }, (_, i) => `${prefixInRange(i)}-key`)
 

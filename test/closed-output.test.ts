@@ -2,10 +2,10 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { bin } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { runScript } from './support/run-script.js'
-import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
+import { bin } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { runScript } from './support/run-script.ts'
+import { afterTest, scratchDirectory, startCluster } from './support/scratch.ts'
 
 function startWithoutReader(...args: string[]) {
   const child = spawn(process.execPath, [bin, ...args], { stdio: ['ignore', 'pipe', 'inherit'] })

@@ -3,12 +3,12 @@ import { once } from 'node:events'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { bin } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { get, put } from './support/http-client.js'
-import { prefixInRange } from './support/range-keys.js'
-import { cordillera } from './support/run-script.js'
-import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
+import { bin } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { get, put } from './support/http-client.ts'
+import { prefixInRange } from './support/range-keys.ts'
+import { cordillera } from './support/run-script.ts'
+import { afterTest, scratchDirectory, startCluster } from './support/scratch.ts'
 
 /** Runs the admin commands against a real cluster, and checks their output and exit codes. */
 

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { LocalCluster } from '../tools/local-cluster.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { LocalCluster } from '../tools/local-cluster.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 test('a node shows the contention of a client that has logged in, and names no key', async () => {
   const directory = scratchDirectory()

@@ -1,12 +1,14 @@
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
-import type { FlipReport } from './support/flip-table-bits.js'
-import { runScript } from './support/run-script.js'
+import type { FlipReport } from './support/flip-table-bits.ts'
+import { runScript } from './support/run-script.ts'
 
 /** Tests the binary that the built package loads here. The nightly part `binaries` tries the others. */
 async function flipBits(...args: string[]): Promise<FlipReport> {
-  const { code, out, err } = await runScript(fileURLToPath(compiled('test/support/flip-table-bits.ts')), args)
+  const { code, out, err } = await runScript(
+    fileURLToPath(new URL('support/flip-table-bits.ts', import.meta.url)),
+    args,
+  )
   expect(code, err).toBe(0)
   return JSON.parse(out)
 }

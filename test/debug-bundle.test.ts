@@ -2,11 +2,11 @@ import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { put, send } from './support/http-client.js'
-import { cordillera } from './support/run-script.js'
-import { newCluster, scratchDirectory } from './support/scratch.js'
+import type { NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { put, send } from './support/http-client.ts'
+import { cordillera } from './support/run-script.ts'
+import { newCluster, scratchDirectory } from './support/scratch.ts'
 
 function filesIn(directory: string): string[] {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter((name) => /\.\w+$/.test(name))

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { demoFlags, startDemo, untilConsoleListens } from './support/demo.js'
-import { eventually } from './support/eventually.js'
-import { send } from './support/http-client.js'
+import { demoFlags, startDemo, untilConsoleListens } from './support/demo.ts'
+import { eventually } from './support/eventually.ts'
+import { send } from './support/http-client.ts'
 
 test('the commands that the demo prints work, and Ctrl-C stops all nodes', async () => {
   const demo = await startDemo(await demoFlags(3))

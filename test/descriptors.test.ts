@@ -6,9 +6,8 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
-import { send } from './support/http-client.js'
-import { afterTest, newNode, scratchDirectory } from './support/scratch.js'
+import { send } from './support/http-client.ts'
+import { afterTest, newNode, scratchDirectory } from './support/scratch.ts'
 
 /** Connections, the log and the state database compete for these file descriptors. */
 const OPEN_FILES_MAX = 400
@@ -53,7 +52,7 @@ test.runIf(process.platform === 'linux')('a child process inherits no table, who
 })
 
 function runWithLimit(name: string) {
-  const script = fileURLToPath(compiled(`test/support/${name}.ts`))
+  const script = fileURLToPath(new URL(`support/${name}.ts`, import.meta.url))
   const command = `ulimit -n ${OPEN_FILES_MAX}; exec "$0" "$@"`
   const running = promisify(execFile)('bash', ['-c', command, process.execPath, script, scratchDirectory()])
   afterTest(() => void running.child.kill('SIGKILL'))

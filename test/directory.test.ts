@@ -1,9 +1,9 @@
 import { cpSync, rmSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { freePorts, type NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { get, put } from './support/http-client.js'
-import { newNode, scratchDirectory, startCluster } from './support/scratch.js'
+import { freePorts, type NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { get, put } from './support/http-client.ts'
+import { newNode, scratchDirectory, startCluster } from './support/scratch.ts'
 
 /** A data directory belongs to one process at a time, and to one cluster forever. */
 test('a second process cannot use the directory, and reports its owner', async () => {

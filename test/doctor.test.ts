@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { freePorts, type NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { put } from './support/http-client.js'
-import { cordillera } from './support/run-script.js'
-import { newNode, startCluster } from './support/scratch.js'
+import { freePorts, type NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { put } from './support/http-client.ts'
+import { cordillera } from './support/run-script.ts'
+import { newNode, startCluster } from './support/scratch.ts'
 
 /** The incidents that need real processes. The simulator's `doctor.test.ts` has all others. */
 const examine = (node: NodeProcess) => cordillera(node, 'doctor', '--data', node.dataPath)

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { expectValues } from './support/expect-values.js'
-import { put, send } from './support/http-client.js'
-import { prefixInRange } from './support/range-keys.js'
-import { startCluster } from './support/scratch.js'
-import { sized } from './support/sized.js'
+import type { NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { expectValues } from './support/expect-values.ts'
+import { put, send } from './support/http-client.ts'
+import { prefixInRange } from './support/range-keys.ts'
+import { startCluster } from './support/scratch.ts'
+import { sized } from './support/sized.ts'
 
 /** On SIGTERM or SIGINT, a node transfers its leaderships and exits with 0. */
 const CLEAN_EXIT = { code: 0, signal: null }

@@ -8,14 +8,13 @@ import { ClassicLevel } from 'classic-level'
 import { type Cordillera, connect, type OpenOptions, open } from 'cordillera'
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { freePorts } from '../tools/local-cluster.js'
-import { compiled } from '../tools/paths.js'
-import { eventually } from './support/eventually.js'
-import { send } from './support/http-client.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { freePorts } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { send } from './support/http-client.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
-const WRITER = fileURLToPath(compiled('test/support/embedded-writer.ts'))
-const MERGING_WRITER = fileURLToPath(compiled('test/support/merging-writer.ts'))
+const WRITER = fileURLToPath(new URL('support/embedded-writer.ts', import.meta.url))
+const MERGING_WRITER = fileURLToPath(new URL('support/merging-writer.ts', import.meta.url))
 
 test('iterators match classic-level for any keys and bounds', async () => {
   const directory = scratchDirectory()

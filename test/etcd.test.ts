@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { expect, test } from 'vitest'
-import { etcdClient } from './support/etcd.js'
-import { startCluster } from './support/scratch.js'
+import { etcdClient } from './support/etcd.ts'
+import { startCluster } from './support/scratch.ts'
 
 test('the etcd3 client puts, compares, watches and holds a lease', async () => {
   const node = (await startCluster({ nodes: 1, initialRanges: 1, etcd: true })).nodes[0]!

@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { bin, freePorts } from '../tools/local-cluster.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { bin, freePorts } from '../tools/local-cluster.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 const examples = fileURLToPath(new URL('../packages/cordillera/examples', import.meta.url))
 const run = promisify(execFile)

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { eventually } from './support/eventually.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { eventually } from './support/eventually.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 /** Conditional writes and TTLs in an embedded database, with a real clock and disk. */
 test('a conditional write or batch needs a matching version, and reports a mismatch', async () => {

@@ -1,11 +1,10 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 async function startWorker(directory: string) {
-  const child = fork(compiled('test/support/express-worker.ts'), [directory], { execArgv: [] })
+  const child = fork(new URL('support/express-worker.ts', import.meta.url), [directory], { execArgv: [] })
   const exited = once(child, 'exit')
   const kill = async (): Promise<void> => {
     child.kill('SIGKILL')

@@ -3,16 +3,15 @@ import { join } from 'node:path'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { inspect } from 'node:util'
 import { expect, test } from 'vitest'
-import { LocalCluster, type NodeProcess } from '../tools/local-cluster.js'
-import { compiled } from '../tools/paths.js'
-import { changeAccess } from './support/change-access.js'
-import { eventually } from './support/eventually.js'
-import { etcdTargets } from './support/extreme/etcd-targets.js'
-import { httpTargets } from './support/extreme/http-targets.js'
-import { MaliciousClients } from './support/extreme/peer-targets.js'
-import { ExtremeValueGenerator, OTHERS_KEYS, OWN_KEYS, type Target } from './support/extreme/values.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
-import { sized } from './support/sized.js'
+import { LocalCluster, type NodeProcess } from '../tools/local-cluster.ts'
+import { changeAccess } from './support/change-access.ts'
+import { eventually } from './support/eventually.ts'
+import { etcdTargets } from './support/extreme/etcd-targets.ts'
+import { httpTargets } from './support/extreme/http-targets.ts'
+import { MaliciousClients } from './support/extreme/peer-targets.ts'
+import { ExtremeValueGenerator, OTHERS_KEYS, OWN_KEYS, type Target } from './support/extreme/values.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
+import { sized } from './support/sized.ts'
 
 /**
  * Sends well-formed but extreme requests to all ports of three nodes. They are generated from the
@@ -27,7 +26,7 @@ const ONLY = new RegExp(CORDILLERA_TARGETS)
 /** Requests to ranges share frames and log entries, so they cost far less than the others. */
 const RANGE_LOAD = { requests: sized(2_500, 44_000), concurrency: 256 }
 const OTHER_LOAD = { requests: sized(1_200, 6_000), concurrency: 48 }
-const PROBE = compiled('test/support/extreme/node-probe.ts').href
+const PROBE = new URL('support/extreme/node-probe.ts', import.meta.url).href
 
 interface Results {
   /** The number of each outcome, by the target's name. */

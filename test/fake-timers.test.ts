@@ -2,10 +2,9 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
-import { scratchDirectory } from './support/scratch.js'
+import { scratchDirectory } from './support/scratch.ts'
 
-const script = fileURLToPath(compiled('test/support/fake-timers.ts'))
+const script = fileURLToPath(new URL('support/fake-timers.ts', import.meta.url))
 
 test.each([
   ['sinon', 'on disk'],

@@ -5,9 +5,9 @@ import { join, relative } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { checkCommand, checkTypes } from './support/check-installed.js'
-import { install, installPnpm, PNPM_FLAG } from './support/install-packed.js'
-import { scratchDirectory } from './support/scratch.js'
+import { checkCommand, checkTypes } from './support/check-installed.ts'
+import { install, installPnpm, PNPM_FLAG } from './support/install-packed.ts'
+import { scratchDirectory } from './support/scratch.ts'
 
 /** Installs a git URL of the current files, committed or not. Needs npm's cache or the registry. */
 const run = promisify(execFile)

@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { beforeEach, expect, test } from 'vitest'
-import type { NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { put } from './support/http-client.js'
-import { afterTest, startCluster } from './support/scratch.js'
+import type { NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { put } from './support/http-client.ts'
+import { afterTest, startCluster } from './support/scratch.ts'
 
 /** Small requests must not make a node use a lot of memory or stop serving other clients. */
 const MIB = 1 << 20

@@ -8,10 +8,10 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import type { RangeInfo, RangesPage } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { bin, freePorts } from '../tools/local-cluster.js'
-import { demoFlags, startDemo } from './support/demo.js'
-import { guideBlocks } from './support/manifests.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { bin, freePorts } from '../tools/local-cluster.ts'
+import { demoFlags, startDemo } from './support/demo.ts'
+import { guideBlocks } from './support/manifests.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 const repository = fileURLToPath(new URL('..', import.meta.url))
 const run = promisify(execFile)

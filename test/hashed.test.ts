@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { startCluster } from './support/scratch.js'
+import { startCluster } from './support/scratch.ts'
 
 interface Range {
   readonly rangeId: number

@@ -1,6 +1,6 @@
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { newNode } from './support/scratch.js'
+import { newNode } from './support/scratch.ts'
 
 test('a node that listens beyond loopback without TLS serves clients, and warns', async () => {
   const node = await newNode({ name: 'exposed', flags: [] })

@@ -1,12 +1,12 @@
 import type { RangeInfo } from '@cordillera/api'
 import { checkLinearizable } from '@cordillera/simulation-tests'
 import { expect, test } from 'vitest'
-import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { expectValues } from './support/expect-values.js'
-import { RecordedClients } from './support/recorded-clients.js'
-import { afterTest, newNode, startCluster } from './support/scratch.js'
-import { sized } from './support/sized.js'
+import type { LocalCluster, NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { expectValues } from './support/expect-values.ts'
+import { RecordedClients } from './support/recorded-clients.ts'
+import { afterTest, newNode, startCluster } from './support/scratch.ts'
+import { sized } from './support/sized.ts'
 
 /** Nodes join and leave under load. No request may fail, and no write may be lost. */
 async function rangesOf(node: NodeProcess): Promise<readonly RangeInfo[]> {

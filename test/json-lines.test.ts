@@ -4,9 +4,9 @@ import { text } from 'node:stream/consumers'
 import { connect } from 'cordillera'
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { bin } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { afterTest, startCluster } from './support/scratch.js'
+import { bin } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { afterTest, startCluster } from './support/scratch.ts'
 
 function startKv(url: string, ...args: string[]) {
   const child = spawn(process.execPath, [bin, 'kv', ...args, '--endpoint', url])

@@ -1,13 +1,13 @@
 import { checkLinearizable } from '@cordillera/simulation-tests'
 import { expect, test } from 'vitest'
-import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { expectValues } from './support/expect-values.js'
-import { send } from './support/http-client.js'
-import { prefixInRange } from './support/range-keys.js'
-import { RecordedClients } from './support/recorded-clients.js'
-import { afterTest, startCluster } from './support/scratch.js'
-import { sized } from './support/sized.js'
+import type { LocalCluster, NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { expectValues } from './support/expect-values.ts'
+import { send } from './support/http-client.ts'
+import { prefixInRange } from './support/range-keys.ts'
+import { RecordedClients } from './support/recorded-clients.ts'
+import { afterTest, startCluster } from './support/scratch.ts'
+import { sized } from './support/sized.ts'
 
 test('the history stays linearizable through kill -9 of each node, then of all', {
   timeout: 300_000,

@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { LocalCluster } from '../tools/local-cluster.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { LocalCluster } from '../tools/local-cluster.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 async function planCluster(tls: boolean) {
   const directory = scratchDirectory()

@@ -4,8 +4,8 @@ import { fileURLToPath } from 'node:url'
 import { runInNewContext } from 'node:vm'
 import { build } from 'rolldown'
 import { expect, test } from 'vitest'
-import { runScript } from './support/run-script.js'
-import { newNode, scratchDirectory } from './support/scratch.js'
+import { runScript } from './support/run-script.ts'
+import { newNode, scratchDirectory } from './support/scratch.ts'
 
 /** Tests the choice of LevelDB's binary, and the error if no binary fits. */
 const inRepository = (path: string) => fileURLToPath(new URL(`../${path}`, import.meta.url))

@@ -1,10 +1,10 @@
 import { Agent } from 'node:http'
 import type { RangeInfo } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { LocalCluster } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { get, send } from './support/http-client.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { LocalCluster } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { get, send } from './support/http-client.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 const KEYS = 400
 const CLIENTS = 6

@@ -7,12 +7,12 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { bin } from '../tools/local-cluster.js'
-import { changeAccess } from './support/change-access.js'
-import { eventually } from './support/eventually.js'
-import { runScript } from './support/run-script.js'
-import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
-import { outliveStoppedHolder } from './support/stopped-holder.js'
+import { bin } from '../tools/local-cluster.ts'
+import { changeAccess } from './support/change-access.ts'
+import { eventually } from './support/eventually.ts'
+import { runScript } from './support/run-script.ts'
+import { afterTest, scratchDirectory, startCluster } from './support/scratch.ts'
+import { outliveStoppedHolder } from './support/stopped-holder.ts'
 
 test('a sharer that is stopped loses its lock, and cannot write afterwards', async () => {
   const directory = scratchDirectory()

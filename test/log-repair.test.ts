@@ -7,12 +7,11 @@ import { fileURLToPath } from 'node:url'
 import { open, repair } from 'cordillera'
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
-import type { Call } from './support/crashing-writer.js'
-import { scratchDirectory } from './support/scratch.js'
-import { sized } from './support/sized.js'
+import type { Call } from './support/crashing-writer.ts'
+import { scratchDirectory } from './support/scratch.ts'
+import { sized } from './support/sized.ts'
 
-const WRITER = fileURLToPath(compiled('test/support/crashing-writer.ts'))
+const WRITER = fileURLToPath(new URL('support/crashing-writer.ts', import.meta.url))
 
 interface State {
   readonly entries: string

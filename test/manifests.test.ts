@@ -5,9 +5,9 @@ import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { bin, createCerts, freePorts, tlsOptions } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { type SendOptions, send } from './support/http-client.js'
+import { bin, createCerts, freePorts, tlsOptions } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { type SendOptions, send } from './support/http-client.ts'
 import {
   composeNodes,
   type DeployedNode,
@@ -16,8 +16,8 @@ import {
   kubernetesObjects,
   readManifest,
   systemdNodes,
-} from './support/manifests.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+} from './support/manifests.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 /** Maps the nodes' names, ports and mounts to loopback and a scratch directory. */
 async function onLoopback(nodes: readonly DeployedNode[], ports: readonly number[]) {

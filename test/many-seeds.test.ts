@@ -1,11 +1,10 @@
 import { fileURLToPath } from 'node:url'
 import { FAULT_KINDS, UPGRADE_STEPS } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
-import { runScript } from './support/run-script.js'
-import { IS_FULL_SIZE, sized } from './support/sized.js'
+import { runScript } from './support/run-script.ts'
+import { IS_FULL_SIZE, sized } from './support/sized.ts'
 
-const SIM = fileURLToPath(compiled('tools/sim.ts'))
+const SIM = fileURLToPath(new URL('../tools/sim.ts', import.meta.url))
 
 const sim = (...args: string[]) => runScript(SIM, args)
 

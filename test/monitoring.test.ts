@@ -2,12 +2,12 @@ import { readFileSync } from 'node:fs'
 import { parser } from '@prometheus-io/lezer-promql'
 import { type Cordillera, connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { freePorts } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { send } from './support/http-client.js'
-import { deployPath } from './support/manifests.js'
-import { alerts, dashboardQueries } from './support/monitoring-files.js'
-import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
+import { freePorts } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { send } from './support/http-client.ts'
+import { deployPath } from './support/manifests.ts'
+import { alerts, dashboardQueries } from './support/monitoring-files.ts'
+import { afterTest, scratchDirectory, startCluster } from './support/scratch.ts'
 
 /** Prometheus adds these labels to every series. */
 const TARGET_LABEL = /^(?:job|instance)\b/

@@ -8,13 +8,12 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { open } from 'cordillera'
 import { describe, expect, test } from 'vitest'
-import { bin, consecutivePorts, freePorts, NodeProcess } from '../tools/local-cluster.js'
-import { compiled } from '../tools/paths.js'
-import { demoFlags, startDemo } from './support/demo.js'
-import { afterTest, closedAfterTest, newNode, scratchDirectory } from './support/scratch.js'
+import { bin, consecutivePorts, freePorts, NodeProcess } from '../tools/local-cluster.ts'
+import { demoFlags, startDemo } from './support/demo.ts'
+import { afterTest, closedAfterTest, newNode, scratchDirectory } from './support/scratch.ts'
 
 const [OWNER, STRANGER] = [60_001, 60_002]
-const CLIENT = fileURLToPath(compiled('test/support/other-user.ts'))
+const CLIENT = fileURLToPath(new URL('support/other-user.ts', import.meta.url))
 const REFUSAL = 'serves only its own Unix user and root. Run this client or proxy as that user'
 
 const canSwitchUsers =

@@ -7,10 +7,10 @@ import type { NodeIdentity } from '@cordillera/rpc'
 import { loadWebSocketTransport } from '@cordillera/rpc'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { WebSocket } from 'ws'
-import { eventually } from './support/eventually.js'
-import { exchange } from './support/http-client.js'
-import { NodeUnderAttack } from './support/node-under-attack.js'
-import { afterTest } from './support/scratch.js'
+import { eventually } from './support/eventually.ts'
+import { exchange } from './support/http-client.ts'
+import { NodeUnderAttack } from './support/node-under-attack.ts'
+import { afterTest } from './support/scratch.ts'
 
 const WebSocketTransport = await loadWebSocketTransport()
 

@@ -5,7 +5,7 @@ import { open } from 'cordillera'
 import { Quadstore } from 'quadstore'
 import { DataFactory } from 'rdf-data-factory'
 import { expect, test } from 'vitest'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 /** Quadstore is a third-party graph database that runs on any `abstract-level` store. */
 const factory = new DataFactory()

@@ -2,12 +2,12 @@ import type { Info, OperatorAnswerSchema, OperatorsSchema, RangeInfo, RangesPage
 import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '@cordillera/simulation-tests'
 import { expect, test } from 'vitest'
-import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { expectValues } from './support/expect-values.js'
-import { RecordedClients } from './support/recorded-clients.js'
-import { afterTest, startCluster } from './support/scratch.js'
-import { sized } from './support/sized.js'
+import type { LocalCluster, NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { expectValues } from './support/expect-values.ts'
+import { RecordedClients } from './support/recorded-clients.ts'
+import { afterTest, startCluster } from './support/scratch.ts'
+import { sized } from './support/sized.ts'
 
 /** Splits, merges and leader transfers under load. The history must stay linearizable. */
 type OperatorAnswer = Info<typeof OperatorAnswerSchema>

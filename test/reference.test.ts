@@ -12,12 +12,12 @@ import {
   startSettings,
 } from '@cordillera/runtime'
 import { expect, test } from 'vitest'
-import type { CommandIo } from '../packages/cordillera/src/cli/command-context.js'
-import { buildProgram } from '../packages/cordillera/src/cli/program.js'
-import { variableOf } from '../packages/runtime/src/config/settings.js'
-import { send } from './support/http-client.js'
-import { libraryReference, paragraphs } from './support/library-reference.js'
-import { startCluster } from './support/scratch.js'
+import type { CommandIo } from '../packages/cordillera/src/cli/command-context.ts'
+import { buildProgram } from '../packages/cordillera/src/cli/program.ts'
+import { variableOf } from '../packages/runtime/src/config/settings.ts'
+import { send } from './support/http-client.ts'
+import { libraryReference, paragraphs } from './support/library-reference.ts'
+import { startCluster } from './support/scratch.ts'
 
 /** These tests generate the pages in `docs/reference/`, and fail if a committed page differs. */
 const RECORD = 'npm run record-reference'

@@ -7,10 +7,10 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream'
 import { connect } from 'cordillera'
 import { expect, test, vi } from 'vitest'
-import { LocalCluster } from '../tools/local-cluster.js'
-import { changeAccess } from './support/change-access.js'
-import { eventually } from './support/eventually.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { LocalCluster } from '../tools/local-cluster.ts'
+import { changeAccess } from './support/change-access.ts'
+import { eventually } from './support/eventually.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 /** In this process, the advertised name stops resolving. Returns a function that repairs it. */
 function hideLocalhost(): () => void {

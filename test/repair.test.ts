@@ -3,11 +3,11 @@ import { join } from 'node:path'
 import type { HashesSchema, Info, RangeInfo, RangesPage } from '@cordillera/api'
 import { ClassicLevel } from 'classic-level'
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { get, put } from './support/http-client.js'
-import { prefixInRange } from './support/range-keys.js'
-import { startCluster } from './support/scratch.js'
+import type { NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { get, put } from './support/http-client.ts'
+import { prefixInRange } from './support/range-keys.ts'
+import { startCluster } from './support/scratch.ts'
 
 /** Lagging and damaged replicas are repaired from their peers automatically. */
 

@@ -2,8 +2,8 @@ import { execFile } from 'node:child_process'
 import { createRequire } from 'node:module'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { install } from './support/install-packed.js'
-import { scratchDirectory } from './support/scratch.js'
+import { install } from './support/install-packed.ts'
+import { scratchDirectory } from './support/scratch.ts'
 
 const library = createRequire(import.meta.url).resolve('cordillera')
 

@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto'
 import type { Info, NodeInfo, OperatorAnswerSchema, RangeInfo, RangesPage, RebalancePlan } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { put } from './support/http-client.js'
-import { runScript } from './support/run-script.js'
-import { startCluster } from './support/scratch.js'
+import { bin, type NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { put } from './support/http-client.ts'
+import { runScript } from './support/run-script.ts'
+import { startCluster } from './support/scratch.ts'
 
 type OperatorAnswer = Info<typeof OperatorAnswerSchema>
 

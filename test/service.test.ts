@@ -4,9 +4,9 @@ import { request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { freePorts, LocalCluster } from '../tools/local-cluster.js'
-import { guideBlocks } from './support/manifests.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { freePorts, LocalCluster } from '../tools/local-cluster.ts'
+import { guideBlocks } from './support/manifests.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 const repository = fileURLToPath(new URL('..', import.meta.url))
 const LONG_TIMEOUT = { timeout: 60_000 }

@@ -7,10 +7,9 @@ import { promisify } from 'node:util'
 import { Worker } from 'node:worker_threads'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
-const SCRIPT = compiled('test/support/sharing-process.ts')
+const SCRIPT = new URL('support/sharing-process.ts', import.meta.url)
 
 async function run(other: ChildProcess | Worker, command: string): Promise<unknown> {
   if (other instanceof Worker) other.postMessage(command)

@@ -1,7 +1,7 @@
 /** Stages the races that the shop must survive. `examples.test.ts` runs it with a kill. */
 import { open } from 'cordillera'
 import { describe, expect, test, vi } from 'vitest'
-import { closedAfterTest, scratchDirectory } from './support/scratch.js'
+import { closedAfterTest, scratchDirectory } from './support/scratch.ts'
 
 const load = (file: string) => import(new URL(`../packages/cordillera/examples/shop/${file}`, import.meta.url).href)
 const { expireReservations, pay, reserve, ship } = await load('orders.js')

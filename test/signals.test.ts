@@ -4,10 +4,10 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { open } from 'cordillera'
 import { describe, expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { get, put } from './support/http-client.js'
-import { afterTest, closedAfterTest, newNode, scratchDirectory } from './support/scratch.js'
+import { bin, type NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { get, put } from './support/http-client.ts'
+import { afterTest, closedAfterTest, newNode, scratchDirectory } from './support/scratch.ts'
 
 /** A shell on a real terminal, which `script` provides. */
 class Terminal {

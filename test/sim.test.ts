@@ -1,9 +1,8 @@
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { compiled } from '../tools/paths.js'
-import { runScript } from './support/run-script.js'
+import { runScript } from './support/run-script.ts'
 
-const SIM = fileURLToPath(compiled('tools/sim.ts'))
+const SIM = fileURLToPath(new URL('../tools/sim.ts', import.meta.url))
 
 test('a seed passes', async () => {
   const { code, out, err } = await runScript(SIM, ['--seed', '61'])

@@ -2,10 +2,10 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { describe, expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { get, put } from './support/http-client.js'
-import { afterTest, newNode } from './support/scratch.js'
+import { bin, type NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { get, put } from './support/http-client.ts'
+import { afterTest, newNode } from './support/scratch.ts'
 
 const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } }
 /** A real control group needs root. `tools/nightly/hostile-clients.ts` uses those. */

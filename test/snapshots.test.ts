@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import type { LocalCluster, NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { InvariantWorkload } from './support/invariant-workload.js'
-import { afterTest, startCluster } from './support/scratch.js'
-import { sized } from './support/sized.js'
+import type { LocalCluster, NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { InvariantWorkload } from './support/invariant-workload.ts'
+import { afterTest, startCluster } from './support/scratch.ts'
+import { sized } from './support/sized.ts'
 
 const SYSTEM_RANGE = 1
 

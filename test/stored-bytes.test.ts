@@ -2,7 +2,7 @@ import { runInNewContext } from 'node:vm'
 import { ClassicLevel } from 'classic-level'
 import { type Cordillera, connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { closedAfterTest, scratchDirectory, startCluster, startOwner } from './support/scratch.js'
+import { closedAfterTest, scratchDirectory, startCluster, startOwner } from './support/scratch.ts'
 
 /**
  * Each way to write must store the same bytes as `put` of `classic-level`, for each encoding and

@@ -9,8 +9,8 @@ import { SessionStore } from 'cordillera/express-session'
 import { KeyvCordillera } from 'cordillera/keyv'
 import { cordilleraDriver } from 'cordillera/unstorage'
 import { describe, expect, test } from 'vitest'
-import { openAdapters } from '../tools/stored-data/adapters.js'
-import { ARCHIVES, extractArchive, FEATURE_ARCHIVES } from '../tools/stored-data/archive.js'
+import { openAdapters } from '../tools/stored-data/adapters.ts'
+import { ARCHIVES, extractArchive, FEATURE_ARCHIVES } from '../tools/stored-data/archive.ts'
 import {
   type ConfigMoment,
   type Entry,
@@ -23,10 +23,10 @@ import {
   readEtcd,
   runCommand,
   SETTINGS,
-} from '../tools/stored-data/contents.js'
-import { findStoredRecords, oracleFields } from '../tools/stored-data/stored-records.js'
-import { eventually } from './support/eventually.js'
-import { closedAfterTest, newCluster, scratchDirectory, startCluster } from './support/scratch.js'
+} from '../tools/stored-data/contents.ts'
+import { findStoredRecords, oracleFields } from '../tools/stored-data/stored-records.ts'
+import { eventually } from './support/eventually.ts'
+import { closedAfterTest, newCluster, scratchDirectory, startCluster } from './support/scratch.ts'
 
 /**
  * Opens the data that each release has written; see `tools/stored-data/record.ts`. A failure means

@@ -1,10 +1,10 @@
 import { rmSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { get, put } from './support/http-client.js'
-import { runScript } from './support/run-script.js'
-import { newCluster, newNode } from './support/scratch.js'
+import { bin, type NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { get, put } from './support/http-client.ts'
+import { runScript } from './support/run-script.ts'
+import { newCluster, newNode } from './support/scratch.ts'
 
 /**
  * Two of three nodes are lost, so the system range has no majority. After the recovery, one of them

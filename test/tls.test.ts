@@ -4,11 +4,11 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { createCerts, type NodeProcess, tlsOptions } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { send } from './support/http-client.js'
-import { cli } from './support/run-script.js'
-import { afterTest, newCluster, newNode, scratchDirectory, startCluster } from './support/scratch.js'
+import { createCerts, type NodeProcess, tlsOptions } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { send } from './support/http-client.ts'
+import { cli } from './support/run-script.ts'
+import { afterTest, newCluster, newNode, scratchDirectory, startCluster } from './support/scratch.ts'
 
 function copy(from: string, to = scratchDirectory()): string {
   cpSync(from, to, { recursive: true })

@@ -1,7 +1,7 @@
 import { simulate } from 'cordillera/simulate'
 import { expect, test } from 'vitest'
-import { runPattern } from './support/pattern-load.js'
-import { type Mode, PATTERNS, type Pattern } from './support/transaction-patterns.js'
+import { runPattern } from './support/pattern-load.ts'
+import { type Mode, PATTERNS, type Pattern } from './support/transaction-patterns.ts'
 
 /**
  * Runs every pattern of transactions on three calm simulated nodes. A change to the queues that

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { type Cordillera, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 function database(): Cordillera<string, number> {
   const db = open<string, number>(join(scratchDirectory(), 'db'), { valueEncoding: 'json' })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type * as cordillera from 'cordillera'
 import { expect, test } from 'vitest'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 const inCheckout = (path: string): string => fileURLToPath(new URL(`../${path}`, import.meta.url))
 

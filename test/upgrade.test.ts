@@ -3,14 +3,13 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.js'
-import { compiled } from '../tools/paths.js'
-import { eventually } from './support/eventually.js'
-import { startCluster } from './support/scratch.js'
-import { startClient } from './support/upgrade-load.js'
+import { bin, type NodeProcess } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { startCluster } from './support/scratch.ts'
+import { startClient } from './support/upgrade-load.ts'
 
 const THIS_RELEASE: string[] = []
-const NEXT_RELEASE = ['--import', compiled('test/support/next-release.ts').href]
+const NEXT_RELEASE = ['--import', new URL('support/next-release.ts', import.meta.url).href]
 
 /** Leaves out `run/`, where a refused start notes its error for `doctor`. */
 function changeTimes(path: string): string[] {

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { freePorts } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { send } from './support/http-client.js'
-import { newNode, startCluster } from './support/scratch.js'
+import { freePorts } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { send } from './support/http-client.ts'
+import { newNode, startCluster } from './support/scratch.ts'
 
 test('a node that cannot join names each address and its answer', async () => {
   const member = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes[0]!

@@ -8,11 +8,11 @@ import { runInNewContext } from 'node:vm'
 import { type Cordillera, connect, open } from 'cordillera'
 import { EventSource } from 'eventsource'
 import { expect, test } from 'vitest'
-import { bin } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { put } from './support/http-client.js'
-import { runScript } from './support/run-script.js'
-import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
+import { bin } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { put } from './support/http-client.ts'
+import { runScript } from './support/run-script.ts'
+import { afterTest, scratchDirectory, startCluster } from './support/scratch.ts'
 
 /** A directory with a program that can import `cordillera`. */
 function project(program: string): string {

@@ -4,11 +4,11 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { freePorts } from '../tools/local-cluster.js'
-import { eventually } from './support/eventually.js'
-import { get, put, send } from './support/http-client.js'
-import { install, pack } from './support/install-packed.js'
-import { afterTest, scratchDirectory } from './support/scratch.js'
+import { freePorts } from '../tools/local-cluster.ts'
+import { eventually } from './support/eventually.ts'
+import { get, put, send } from './support/http-client.ts'
+import { install, pack } from './support/install-packed.ts'
+import { afterTest, scratchDirectory } from './support/scratch.ts'
 
 const run = promisify(execFile)
 

@@ -5,12 +5,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { launchChromium } from './chromium.js'
-import { bin, freePorts } from './local-cluster.js'
-import { ROOT } from './paths.js'
+import { launchChromium } from './chromium.ts'
+import { bin, freePorts } from './local-cluster.ts'
+import { ROOT } from './paths.ts'
 
 /**
- * `node dist/tools/console-picture.js` makes the picture of the console in the README. It runs the
+ * `node tools/console-picture.ts` makes the picture of the console in the README. It runs the
  * built demo, and takes the picture during the tour, when the survivors have taken over from the
  * killed node. It looks best with the fonts Inter and JetBrains Mono.
  */

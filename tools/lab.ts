@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import * as lab from '@cordillera/consensus-lab'
-import { ROOT } from './paths.js'
+import { ROOT } from './paths.ts'
 
 /** `npm run lab`. Exits with 1 if a check fails, and with 2 for bad arguments. */
 const PROTOCOL_ROWS = Object.keys(lab.PROTOCOL_ROWS)

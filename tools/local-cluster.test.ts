@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { expect, it, onTestFinished } from 'vitest'
-import { NodeProcess } from './local-cluster.js'
+import { NodeProcess } from './local-cluster.ts'
 
 it.each([
   [400, 200, true],

@@ -9,7 +9,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import type * as api from '@cordillera/api'
-import { ROOT } from './paths.js'
+import { ROOT } from './paths.ts'
 
 /**
  * Runs real nodes on loopback for tests and benchmarks, using the built command line.
@@ -296,7 +296,11 @@ export class NodeProcess {
 
 /** The first node starts with `--init`, the others with `--join`. */
 export class LocalCluster {
-  constructor(readonly nodes: NodeProcess[]) {}
+  readonly nodes: NodeProcess[]
+
+  constructor(nodes: NodeProcess[]) {
+    this.nodes = nodes
+  }
 
   /**
    * Assigns directories and ports without starting any node. With `tls`, it also creates

@@ -1,11 +1,11 @@
 import { join } from 'node:path'
-import { median } from '../support/summary.js'
+import { median } from '../support/summary.ts'
 
 /**
  * Does what a test suite does: it opens a new database, writes once and closes it, again and again.
  * Prints the median milliseconds of one such start.
  *
- * Usage: `node many-starts.js PACKAGE DIRECTORY STARTS`
+ * Usage: `node many-starts.ts PACKAGE DIRECTORY STARTS`
  */
 const [name = '', directory = '', starts] = process.argv.slice(2)
 const { ClassicLevel }: typeof import('classic-level') = await import(name)

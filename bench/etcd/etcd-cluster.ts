@@ -1,6 +1,6 @@
 import { join } from 'node:path'
-import { freePorts } from '../../tools/local-cluster.js'
-import { ServerProcess, versionOf } from '../support/server-process.js'
+import { freePorts } from '../../tools/local-cluster.ts'
+import { ServerProcess, versionOf } from '../support/server-process.ts'
 
 /** If etcd is not installed, says so and returns undefined. */
 export function etcdVersion() {
@@ -31,7 +31,11 @@ interface Status {
 /** Nodes of etcd, with default settings unless the caller gives flags. */
 export class EtcdCluster {
   /** After {@link start}, the first node is the leader. */
-  constructor(public nodes: EtcdProcess[]) {}
+  nodes: EtcdProcess[]
+
+  constructor(nodes: EtcdProcess[]) {
+    this.nodes = nodes
+  }
 
   /** Three nodes on loopback. */
   static async create({ directory }: { directory: string }) {

@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { ROOT } from '../../tools/paths.js'
-import { JobProcess } from '../support/job-process.js'
-import type { OnWindow, Timing, WindowFigures } from '../support/latencies.js'
-import type { DataSet } from '../support/loads.js'
+import { ROOT } from '../../tools/paths.ts'
+import { JobProcess } from '../support/job-process.ts'
+import type { OnWindow, Timing, WindowFigures } from '../support/latencies.ts'
+import type { DataSet } from '../support/loads.ts'
 
 /** The jobs that `client.go` serves. */
 export interface GoJobs {

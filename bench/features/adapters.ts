@@ -3,9 +3,9 @@ import type { Options } from 'express-rate-limit'
 import type { SessionData } from 'express-session'
 import Keyv from 'keyv'
 import { createStorage } from 'unstorage'
-import { importFrom } from '../support/checkouts.js'
-import { documentOf } from '../support/documents.js'
-import { atOnce, type Context, expectAll, feature } from './feature.js'
+import { importFrom } from '../support/checkouts.ts'
+import { documentOf } from '../support/documents.ts'
+import { atOnce, type Context, expectAll, feature } from './feature.ts'
 
 const HOUR_MS = 3_600_000
 const SESSION = { cookie: {} } as SessionData

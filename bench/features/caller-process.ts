@@ -1,11 +1,11 @@
 import { join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
-import { type Build, importFrom } from '../support/checkouts.js'
-import { httpSender } from '../support/http-sender.js'
-import { serveJobs } from '../support/job-process.js'
-import { threadsCpuMicros } from '../support/usage.js'
-import { type Context, type Database, fill, KEYS } from './feature.js'
-import { FEATURES, type FeatureName } from './list.js'
+import { type Build, importFrom } from '../support/checkouts.ts'
+import { httpSender } from '../support/http-sender.ts'
+import { serveJobs } from '../support/job-process.ts'
+import { threadsCpuMicros } from '../support/usage.ts'
+import { type Context, type Database, fill, KEYS } from './feature.ts'
+import { FEATURES, type FeatureName } from './list.ts'
 
 /** Calls the features of one build through one interface. It lives for the whole run. */
 export type Target = { build: Build; directory: string } & (

@@ -1,6 +1,6 @@
 import type { DatabaseWatch } from 'cordillera'
-import { documentOf, keyOf, times } from '../support/documents.js'
-import { anyStart, atOnce, type Database, feature, inTurn, newPrefix } from './feature.js'
+import { documentOf, keyOf, times } from '../support/documents.ts'
+import { anyStart, atOnce, type Database, feature, inTurn, newPrefix } from './feature.ts'
 
 async function awaitEvents(watch: DatabaseWatch<string, unknown>, count: number) {
   let seen = 0

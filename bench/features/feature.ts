@@ -1,8 +1,8 @@
 import type { Cordillera } from 'cordillera'
-import type { Build } from '../support/checkouts.js'
-import { documentOf, keyOf, times } from '../support/documents.js'
-import type { httpSender } from '../support/http-sender.js'
-import { below } from '../support/keys.js'
+import type { Build } from '../support/checkouts.ts'
+import { documentOf, keyOf, times } from '../support/documents.ts'
+import type { httpSender } from '../support/http-sender.ts'
+import { below } from '../support/keys.ts'
 
 /** The control is a `classic-level` under this type, and gets only the calls that it has. */
 export type Database = Cordillera<string, unknown>

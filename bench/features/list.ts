@@ -1,7 +1,7 @@
-import { ADAPTERS } from './adapters.js'
-import { COORDINATION } from './coordination.js'
-import { READS } from './reads.js'
-import { WRITES } from './writes.js'
+import { ADAPTERS } from './adapters.ts'
+import { COORDINATION } from './coordination.ts'
+import { READS } from './reads.ts'
+import { WRITES } from './writes.ts'
 
 /** They run in this order, so that the compactions of bulk writes do not disturb the others. */
 export const FEATURES = { ...READS, ...ADAPTERS, ...COORDINATION, ...WRITES }

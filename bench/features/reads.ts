@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { keyOf, times } from '../support/documents.js'
+import { keyOf, times } from '../support/documents.ts'
 import {
   anyKey,
   anyKeys,
@@ -14,7 +14,7 @@ import {
   newPrefix,
   putsOf,
   under,
-} from './feature.js'
+} from './feature.ts'
 
 const HTTP_PAGE_MAX = 1_000
 export const BINARY = { ...DURABLY, valueEncoding: 'buffer' }

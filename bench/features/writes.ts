@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
-import { importFrom } from '../support/checkouts.js'
-import { type Document, documentOf } from '../support/documents.js'
-import { anyKey, anyKeys, atOnce, DURABLY, feature, fill, inTurn, newPrefix, putOf, putsOf, under } from './feature.js'
-import { BINARY } from './reads.js'
+import { importFrom } from '../support/checkouts.ts'
+import { type Document, documentOf } from '../support/documents.ts'
+import { anyKey, anyKeys, atOnce, DURABLY, feature, fill, inTurn, newPrefix, putOf, putsOf, under } from './feature.ts'
+import { BINARY } from './reads.ts'
 
 const TEXT = JSON.stringify(documentOf())
 const HOUR_MS = 3_600_000

@@ -1,5 +1,5 @@
 /** The child process in which `SteadyLoad` runs a `Generator`. */
-import { type Command, Generator, type Reply } from './generator.js'
+import { type Command, Generator, type Reply } from './generator.ts'
 
 let generator: Generator
 

@@ -1,6 +1,6 @@
-import { Latencies } from '../support/latencies.js'
-import { type Address, WriteConnection } from './write-connection.js'
-import { WRITE_KINDS } from './write-kinds.js'
+import { Latencies } from '../support/latencies.ts'
+import { type Address, WriteConnection } from './write-connection.ts'
+import { WRITE_KINDS } from './write-kinds.ts'
 
 export interface GeneratorOptions {
   addresses: Address[]

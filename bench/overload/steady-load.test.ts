@@ -1,8 +1,8 @@
 import { createServer, type IncomingMessage, type RequestListener, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, expect, test } from 'vitest'
-import { Generator } from './generator.js'
-import { SteadyLoad } from './steady-load.js'
+import { Generator } from './generator.ts'
+import { SteadyLoad } from './steady-load.ts'
 
 let server: Server
 let load: SteadyLoad

@@ -1,12 +1,11 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import { compiled } from '../../tools/paths.js'
-import { KEY_KINDS } from '../support/keys.js'
-import type { Command, GeneratorOptions, PhaseFigures, Reply } from './generator.js'
+import { KEY_KINDS } from '../support/keys.ts'
+import type { Command, GeneratorOptions, PhaseFigures, Reply } from './generator.ts'
 
 export type LoadOptions = Omit<GeneratorOptions, 'keys'> & { keys: number }
 
-const GENERATOR = fileURLToPath(compiled('bench/overload/generator-process.ts'))
+const GENERATOR = fileURLToPath(new URL('generator-process.ts', import.meta.url))
 
 /** Runs a `Generator` in a child process. */
 export class SteadyLoad {

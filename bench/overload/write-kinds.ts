@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
-import { anyOf, randomValues } from '../support/keys.js'
-import type { WriteRequest } from './write-connection.js'
+import { anyOf, randomValues } from '../support/keys.ts'
+import type { WriteRequest } from './write-connection.ts'
 
 /** Each kind takes the keys, and returns a function that makes the next request. */
 export const WRITE_KINDS = {

@@ -1,9 +1,9 @@
-import type { Build } from '../support/checkouts.js'
-import { type Document, documentOf, keyOf, times } from '../support/documents.js'
-import { serveJobs } from '../support/job-process.js'
-import { anyOf, below } from '../support/keys.js'
-import { measureOwnRate } from '../support/own-rate.js'
-import { openCordillera, PEERS, type PeerName, type Store } from './stores.js'
+import type { Build } from '../support/checkouts.ts'
+import { type Document, documentOf, keyOf, times } from '../support/documents.ts'
+import { serveJobs } from '../support/job-process.ts'
+import { anyOf, below } from '../support/keys.ts'
+import { measureOwnRate } from '../support/own-rate.ts'
+import { openCordillera, PEERS, type PeerName, type Store } from './stores.ts'
 
 /** Holds one store and its callers. It lives for the whole run, so it stays warm. */
 const SCAN = 20

@@ -1,8 +1,8 @@
 import { mkdirSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { type Build, importFrom } from '../support/checkouts.js'
-import type { Document } from '../support/documents.js'
+import { type Build, importFrom } from '../support/checkouts.ts'
+import type { Document } from '../support/documents.ts'
 
 /** An embedded database of JSON documents, which syncs every write before it answers. */
 export interface Store {

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
-import { times } from '../support/documents.js'
-import { inTurn, type Program } from './program.js'
+import { times } from '../support/documents.ts'
+import { inTurn, type Program } from './program.ts'
 
 type Chunks = AsyncIterable<Uint8Array>
 type Block = { cid: object; bytes: Uint8Array }

@@ -1,5 +1,5 @@
-import { times } from '../support/documents.js'
-import { inTurn, type Program, skewedBelow } from './program.js'
+import { times } from '../support/documents.ts'
+import { inTurn, type Program, skewedBelow } from './program.ts'
 
 interface YDoc {
   clientID: number

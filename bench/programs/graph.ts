@@ -1,5 +1,5 @@
-import { times } from '../support/documents.js'
-import { chunksOf, inTurn, type Program, skewedBelow } from './program.js'
+import { times } from '../support/documents.ts'
+import { chunksOf, inTurn, type Program, skewedBelow } from './program.ts'
 
 type Term = { value: string }
 type Quad = Record<'subject' | 'predicate' | 'object', Term>

@@ -1,5 +1,5 @@
-import { type Build, importFrom } from '../support/checkouts.js'
-import type { LevelClass } from './program.js'
+import { type Build, importFrom } from '../support/checkouts.ts'
+import type { LevelClass } from './program.ts'
 
 /**
  * The class of a build, or else of `classic-level`, which syncs all writes or none. It is a subclass,

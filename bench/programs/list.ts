@@ -1,8 +1,8 @@
-import { blocks } from './blocks.js'
-import { documentLog } from './document-log.js'
-import { graph } from './graph.js'
-import { search } from './search.js'
-import { trie } from './trie.js'
+import { blocks } from './blocks.ts'
+import { documentLog } from './document-log.ts'
+import { graph } from './graph.ts'
+import { search } from './search.ts'
+import { trie } from './trie.ts'
 
 export const PROGRAMS = {
   quadstore: graph,

@@ -1,10 +1,10 @@
 import { hash } from 'node:crypto'
 import { registerHooks } from 'node:module'
 import { SeededRandom } from '@cordillera/base'
-import type { Build } from '../support/checkouts.js'
-import { serveJobs } from '../support/job-process.js'
-import { levelClassOf } from './levels.js'
-import { PROGRAMS, type ProgramName } from './list.js'
+import type { Build } from '../support/checkouts.ts'
+import { serveJobs } from '../support/job-process.ts'
+import { levelClassOf } from './levels.ts'
+import { PROGRAMS, type ProgramName } from './list.ts'
 
 /** Runs one program once, on one store. */
 export interface Step {

@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto'
-import { times } from '../support/documents.js'
-import { inTurn, type Program, skewedBelow } from './program.js'
+import { times } from '../support/documents.ts'
+import { inTurn, type Program, skewedBelow } from './program.ts'
 
 interface Trie {
   get(key: Uint8Array): Promise<Uint8Array | null>

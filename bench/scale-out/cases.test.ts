@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { planOf } from './cases.js'
-import { FLAGS } from './example-record.js'
+import { planOf } from './cases.ts'
+import { FLAGS } from './example-record.ts'
 
 test('options replace the sizes of a case', () => {
   expect(planOf('put-9', FLAGS)).toMatchObject({ valueBytes: 16_384, keyCount: 256, inFlight: 72 })

@@ -1,4 +1,4 @@
-import { type Flags, namesOf } from '../support/flags.js'
+import { type Flags, namesOf } from '../support/flags.ts'
 
 const PUTS = { operation: 'put', keys: 'uniform', valueBytes: 16_384, nodes: 6, hasEtcd: true, settings: {} } as const
 

@@ -1,8 +1,8 @@
 import * as Plot from '@observablehq/plot'
 import { parseHTML } from 'linkedom'
-import { FIRST_NODES } from './cases.js'
-import { type CaseRecord, figuresOf, type Phase, type Step } from './figures.js'
-import { singleLeaderPerSec } from './limit.js'
+import { FIRST_NODES } from './cases.ts'
+import { type CaseRecord, figuresOf, type Phase, type Step } from './figures.ts'
+import { singleLeaderPerSec } from './limit.ts'
 
 /** The chart has no background, so its colours must be readable on both white and black. */
 const COLOURS = { text: '#737c87', cordillera: '#2f7de1', etcd: '#c7620f' }

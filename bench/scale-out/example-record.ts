@@ -1,5 +1,5 @@
-import { type CaseName, etcdSizesOf, planOf } from './cases.js'
-import type { CaseRecord, Step } from './figures.js'
+import { type CaseName, etcdSizesOf, planOf } from './cases.ts'
+import type { CaseRecord, Step } from './figures.ts'
 
 /** Invented records, for tests. */
 export const FLAGS = {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { exampleRecord } from './example-record.js'
-import { figuresOf, VERDICTS } from './figures.js'
+import { exampleRecord } from './example-record.ts'
+import { figuresOf, VERDICTS } from './figures.ts'
 
 test('the rates come from the end of each phase', () => {
   expect(figuresOf(exampleRecord())).toMatchObject({

@@ -1,7 +1,7 @@
-import { mean, sum } from '../support/summary.js'
-import { FIRST_NODES, type Plan } from './cases.js'
-import { limitPerSec } from './limit.js'
-import type { Sample } from './meter.js'
+import { mean, sum } from '../support/summary.ts'
+import { FIRST_NODES, type Plan } from './cases.ts'
+import { limitPerSec } from './limit.ts'
+import type { Sample } from './meter.ts'
 
 export interface Step extends Sample {
   atSeconds: number

@@ -2,8 +2,8 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { JobProcess, type JobTable } from '../support/job-process.js'
-import { makeRunDirectory } from '../support/run-directory.js'
+import { JobProcess, type JobTable } from '../support/job-process.ts'
+import { makeRunDirectory } from '../support/run-directory.ts'
 
 /**
  * A *lab* is a set of new network, mount and process namespaces. All of its hosts and nodes end with

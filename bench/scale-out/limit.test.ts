@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { limitPerSec } from './limit.js'
+import { limitPerSec } from './limit.ts'
 
 /** With this size, a link of 8 Mbit/s carries 100 values a second. */
 const valueBytes = (10_000 * 1_448) / 1_514

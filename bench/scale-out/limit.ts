@@ -1,4 +1,4 @@
-import type { Plan } from './cases.js'
+import type { Plan } from './cases.ts'
 
 const REPLICAS = 3
 const ETHERNET_HEADER_BYTES = 14

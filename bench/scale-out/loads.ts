@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { Meter } from './meter.js'
+import type { Meter } from './meter.ts'
 
 export interface Load {
   operation: 'put' | 'get'

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
-import { type Host, linkBytes } from '../../tools/nightly/network-lab.js'
-import { Latencies } from '../support/latencies.js'
-import { bytesPerSec } from './limit.js'
+import { type Host, linkBytes } from '../../tools/nightly/network-lab.ts'
+import { Latencies } from '../support/latencies.ts'
+import { bytesPerSec } from './limit.ts'
 
 export interface Sample {
   /** Successful requests. */

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import type { Plan } from './cases.js'
-import { exampleRecord } from './example-record.js'
-import type { CaseRecord } from './figures.js'
-import { publicationOf } from './publication.js'
+import type { Plan } from './cases.ts'
+import { exampleRecord } from './example-record.ts'
+import type { CaseRecord } from './figures.ts'
+import { publicationOf } from './publication.ts'
 
 const PAGE = 'above\n<!-- scale-out: generated -->\nstale\n<!-- scale-out: end -->\nbelow\n'
 const publish = (...records: CaseRecord[]) => publicationOf(records, () => PAGE)

@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs'
-import { ROOT } from '../../tools/paths.js'
-import { namesOf } from '../support/flags.js'
-import { CASES, FIRST_NODES } from './cases.js'
-import { chartOf } from './chart.js'
-import { type CaseRecord, figuresOf, VERDICTS } from './figures.js'
-import { formatRate, percent } from './report.js'
+import { ROOT } from '../../tools/paths.ts'
+import { namesOf } from '../support/flags.ts'
+import { CASES, FIRST_NODES } from './cases.ts'
+import { chartOf } from './chart.ts'
+import { type CaseRecord, figuresOf, VERDICTS } from './figures.ts'
+import { formatRate, percent } from './report.ts'
 
 /** Derives the published table and the chart from records. Paths start at {@link ROOT}. */
 const RECORDS_PATH = 'bench/results/scale-out.jsonl'

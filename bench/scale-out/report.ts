@@ -1,6 +1,6 @@
-import { formatRows } from '../support/summary.js'
-import { FIRST_NODES, type Plan } from './cases.js'
-import { type CaseRecord, failuresIn, figuresOf, type Phase, type Step, verdictOf } from './figures.js'
+import { formatRows } from '../support/summary.ts'
+import { FIRST_NODES, type Plan } from './cases.ts'
+import { type CaseRecord, failuresIn, figuresOf, type Phase, type Step, verdictOf } from './figures.ts'
 
 export const percent = (fraction: number) => Math.round(100 * fraction)
 export const formatRate = (perSec: number) => Math.round(perSec).toLocaleString('en-US')

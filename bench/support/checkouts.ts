@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { bin } from '../../tools/local-cluster.js'
+import { bin } from '../../tools/local-cluster.ts'
 
 /** The built package of one checkout. */
 export interface Build {

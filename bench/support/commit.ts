@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { ROOT } from '../../tools/paths.js'
+import { ROOT } from '../../tools/paths.ts'
 
 /** Names the commit of this checkout, and says if files differ from it. */
 export function commit() {

@@ -3,12 +3,12 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { initialSpans } from '@cordillera/ranges'
 import { expect, onTestFinished, test } from 'vitest'
-import { compare } from './compare.js'
-import { dealRequests, KEY_KINDS } from './keys.js'
-import { Latencies } from './latencies.js'
-import { dataSet, httpLoad, startHttpClient } from './loads.js'
-import { NOT_STEADY } from './rounds.js'
-import { median } from './summary.js'
+import { compare } from './compare.ts'
+import { dealRequests, KEY_KINDS } from './keys.ts'
+import { Latencies } from './latencies.ts'
+import { dataSet, httpLoad, startHttpClient } from './loads.ts'
+import { NOT_STEADY } from './rounds.ts'
+import { median } from './summary.ts'
 
 test('computes the median of an odd or even number of values', () => {
   expect(median([5, 1, 9])).toBe(5)

@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
-import type { Timing } from './latencies.js'
-import { mediansOf, type Rate, type RoundFlags, repeatUntilSteady } from './rounds.js'
-import { median, summariseRatios } from './summary.js'
+import type { Timing } from './latencies.ts'
+import { mediansOf, type Rate, type RoundFlags, repeatUntilSteady } from './rounds.ts'
+import { median, summariseRatios } from './summary.ts'
 
 /** Nodes that together use less than this many cores count as idle. */
 const IDLE_CORES = 0.2

@@ -1,7 +1,7 @@
 import type { Cordillera } from 'cordillera'
-import { serveJobs } from './job-process.js'
-import { anyOf, VALUE_BYTES } from './keys.js'
-import { MeasuringWindow, type OnWindow, type Timing } from './latencies.js'
+import { serveJobs } from './job-process.ts'
+import { anyOf, VALUE_BYTES } from './keys.ts'
+import { MeasuringWindow, type OnWindow, type Timing } from './latencies.ts'
 
 /**
  * The load generator for `connect()`. Like a real application it lives for the whole run, so it

@@ -1,4 +1,4 @@
-import { KEY_KINDS } from './keys.js'
+import { KEY_KINDS } from './keys.ts'
 
 /** The small JSON documents of `features` and `peers`, whose keys sort by their number. */
 export interface Document {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { readFlags } from './flags.js'
+import { readFlags } from './flags.ts'
 
 const options = { rounds: { default: 5, quick: 1 }, via: { default: 'http' }, down: { default: false }, only: {} }
 const read = (...args: string[]) => readFlags('name', options, args)

@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { DATA_PATH } from './run-directory.js'
+import { DATA_PATH } from './run-directory.ts'
 
 export interface Option {
   help?: string

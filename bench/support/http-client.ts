@@ -1,8 +1,8 @@
 import { once } from 'node:events'
 import autocannon from 'autocannon'
-import { serveJobs } from './job-process.js'
-import { dealRequests, type RequestPlan } from './keys.js'
-import { MeasuringWindow, type OnWindow, type Timing } from './latencies.js'
+import { serveJobs } from './job-process.ts'
+import { dealRequests, type RequestPlan } from './keys.ts'
+import { MeasuringWindow, type OnWindow, type Timing } from './latencies.ts'
 
 type HttpJob = RequestPlan<string> & { urls: string[] }
 export type HttpJobs = typeof jobs

@@ -4,7 +4,7 @@ import { writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import type { Readable } from 'node:stream'
 import { fileURLToPath } from 'node:url'
-import { cpuSecondsOf } from '../../tools/local-cluster.js'
+import { cpuSecondsOf } from '../../tools/local-cluster.ts'
 
 const ANSWERS_FD = 3
 

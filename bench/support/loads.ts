@@ -1,12 +1,11 @@
 import type { SettingsPatch } from '@cordillera/api'
-import type { LocalCluster, NodeProcess } from '../../tools/local-cluster.js'
-import { compiled } from '../../tools/paths.js'
-import { type CpuUser, cpuSecondsOfAll } from './compare.js'
-import type { ConnectJobs } from './connect-client.js'
-import type { HttpJobs } from './http-client.js'
-import { JobProcess } from './job-process.js'
-import { type Api, KEY_KINDS, type Method, randomValues } from './keys.js'
-import type { OnWindow, Timing, WindowFigures } from './latencies.js'
+import type { LocalCluster, NodeProcess } from '../../tools/local-cluster.ts'
+import { type CpuUser, cpuSecondsOfAll } from './compare.ts'
+import type { ConnectJobs } from './connect-client.ts'
+import type { HttpJobs } from './http-client.ts'
+import { JobProcess } from './job-process.ts'
+import { type Api, KEY_KINDS, type Method, randomValues } from './keys.ts'
+import type { OnWindow, Timing, WindowFigures } from './latencies.ts'
 
 /**
  * Closed-loop loads for `compare`. A subject is a cluster under test:
@@ -17,7 +16,7 @@ import type { OnWindow, Timing, WindowFigures } from './latencies.js'
  * A load runs unmeasured for `leadInSeconds`, and then for `seconds`. It calls `onWindow` with
  * `opened` and `closed` around that second part.
  */
-const HTTP_CLIENT = compiled('bench/support/http-client.ts')
+const HTTP_CLIENT = new URL('http-client.ts', import.meta.url)
 const VALUES = randomValues().map((value) => value.toString('base64'))
 
 export interface DataSet {
@@ -120,7 +119,7 @@ export async function openConnectClient(
   data: DataSet,
   library = 'cordillera',
 ) {
-  const client = JobProcess.fork<ConnectJobs>(compiled('bench/support/connect-client.ts'))
+  const client = JobProcess.fork<ConnectJobs>(new URL('connect-client.ts', import.meta.url))
   await client.do({ kind: 'open', library, addresses: nodes.map((node) => node.peerAddress), ...data })
   return client
 }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { hasStoppedRising, NOT_STEADY, repeatUntilSteady, steadyMedians } from './rounds.js'
+import { hasStoppedRising, NOT_STEADY, repeatUntilSteady, steadyMedians } from './rounds.ts'
 
 const FLAGS = { rounds: 3, 'extra-rounds': 5 }
 const replay = (rates: number[]) => () => ({ perSec: rates.shift()! })

@@ -1,5 +1,5 @@
-import type { Flags } from './flags.js'
-import { median } from './summary.js'
+import type { Flags } from './flags.ts'
+import { median } from './summary.ts'
 
 /**
  * V8 can take twenty seconds of load to optimize a node, and longer on a slow machine, so no fixed

@@ -1,7 +1,7 @@
 import { mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { ROOT } from '../../tools/paths.js'
+import { ROOT } from '../../tools/paths.ts'
 
 export const DATA_PATH = fileURLToPath(new URL('bench/.data', ROOT))
 

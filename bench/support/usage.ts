@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { sum } from './summary.js'
+import { sum } from './summary.ts'
 
 /** The bytes that a process has written to files since it started. */
 export function writtenBytes(pid: number) {

@@ -1,7 +1,7 @@
 import { deflateRawSync } from 'node:zlib'
 import { expect, test } from 'vitest'
-import { namesOf } from './flags.js'
-import { VALUE_KINDS, type ValueKind, valuePool } from './values.js'
+import { namesOf } from './flags.ts'
+import { VALUE_KINDS, type ValueKind, valuePool } from './values.ts'
 
 test.each(namesOf(VALUE_KINDS))('%s values differ from each other, and can be made again', (kind) => {
   const { values, valueAt } = valuePool(kind)

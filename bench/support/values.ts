@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { SeededRandom } from '@cordillera/base'
-import { VALUE_BYTES } from './keys.js'
+import { VALUE_BYTES } from './keys.ts'
 
 /** A prime, and far more values than fit into a block, so compression never sees one twice. */
 const POOL_SIZE = 8_191

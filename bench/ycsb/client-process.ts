@@ -1,7 +1,7 @@
-import { serveJobs } from '../support/job-process.js'
-import { MeasuringWindow, type OnWindow, type Timing } from '../support/latencies.js'
-import { SYSTEMS, type SystemFlags, type SystemName } from './systems.js'
-import { type WorkloadName, Workloads } from './workloads.js'
+import { serveJobs } from '../support/job-process.ts'
+import { MeasuringWindow, type OnWindow, type Timing } from '../support/latencies.ts'
+import { SYSTEMS, type SystemFlags, type SystemName } from './systems.ts'
+import { type WorkloadName, Workloads } from './workloads.ts'
 
 /** The load generator for one system. It lives for the whole run, so it stays warm. */
 let workloads: Workloads

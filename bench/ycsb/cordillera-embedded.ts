@@ -1,6 +1,6 @@
 import { join } from 'node:path'
-import { type Build, importFrom } from '../support/checkouts.js'
-import { storeOf, type Value } from './cordillera-store.js'
+import { type Build, importFrom } from '../support/checkouts.ts'
+import { storeOf, type Value } from './cordillera-store.ts'
 
 export const replicas = 1
 export const usesBuild = true

@@ -1,7 +1,7 @@
 import type { Cordillera, CordilleraError } from 'cordillera'
-import { sum } from '../support/summary.js'
-import { type Meter, type MeteredEvent, TENANTS } from './metering.js'
-import { keyAt, newRecord, type Pair, type Store, type UserRecord } from './workloads.js'
+import { sum } from '../support/summary.ts'
+import { type Meter, type MeteredEvent, TENANTS } from './metering.ts'
+import { keyAt, newRecord, type Pair, type Store, type UserRecord } from './workloads.ts'
 
 type EventValue = Pick<MeteredEvent, 'units'>
 /** Each key holds the kind of JSON value that belongs to its table. */

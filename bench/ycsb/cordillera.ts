@@ -1,10 +1,10 @@
 import { join } from 'node:path'
-import { LocalCluster } from '../../tools/local-cluster.js'
-import { type Build, importFrom } from '../support/checkouts.js'
-import { changeSettings } from '../support/loads.js'
-import { METERING_TABLES, RECORD_TABLES, storeOf, type Value } from './cordillera-store.js'
-import { isMetering } from './metering.js'
-import { keyAt, needsRecords, type WorkloadName } from './workloads.js'
+import { LocalCluster } from '../../tools/local-cluster.ts'
+import { type Build, importFrom } from '../support/checkouts.ts'
+import { changeSettings } from '../support/loads.ts'
+import { METERING_TABLES, RECORD_TABLES, storeOf, type Value } from './cordillera-store.ts'
+import { isMetering } from './metering.ts'
+import { keyAt, needsRecords, type WorkloadName } from './workloads.ts'
 
 export const replicas = 3
 export const usesBuild = true

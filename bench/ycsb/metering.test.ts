@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { sum } from '../support/summary.js'
-import { type MeteredEvent, runMetering, TENANTS } from './metering.js'
+import { sum } from '../support/summary.ts'
+import { type MeteredEvent, runMetering, TENANTS } from './metering.ts'
 
 const CALLS = 20_000
 

@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { anyOf, below } from '../support/keys.js'
+import { anyOf, below } from '../support/keys.ts'
 
 /** Each call stores an event if it is new, and raises its tenant's total for the hour. */
 export const METERING = {

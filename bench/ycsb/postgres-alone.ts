@@ -1,4 +1,4 @@
-import * as postgres from './postgres.js'
+import * as postgres from './postgres.ts'
 
 /** One server without standbys, which is as durable as an embedded database. */
 export const replicas = 1

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { NOT_STEADY } from '../support/rounds.js'
-import { report } from './report.js'
+import { NOT_STEADY } from '../support/rounds.ts'
+import { report } from './report.ts'
 
 test.each([
   { ours: [50, 70, 60], theirs: [40, 30, 20], cells: '| **60** (50–70) | 30 (20–40) |' },

@@ -1,7 +1,7 @@
-import type { LoadFigures } from '../support/loads.js'
-import { NOT_STEADY, RISE_MAX } from '../support/rounds.js'
-import { median, summariseRatios } from '../support/summary.js'
-import { WORKLOADS, type WorkloadName } from './workloads.js'
+import type { LoadFigures } from '../support/loads.ts'
+import { NOT_STEADY, RISE_MAX } from '../support/rounds.ts'
+import { median, summariseRatios } from '../support/summary.ts'
+import { WORKLOADS, type WorkloadName } from './workloads.ts'
 
 type Turn = Pick<LoadFigures, 'perSec' | 'p99Ms' | 'cpuMicros' | 'clientCpuMicros'>
 

@@ -1,6 +1,6 @@
-import type { Build } from '../support/checkouts.js'
-import type { CpuUser } from '../support/compare.js'
-import type { Store, WorkloadName } from './workloads.js'
+import type { Build } from '../support/checkouts.ts'
+import type { CpuUser } from '../support/compare.ts'
+import type { Store, WorkloadName } from './workloads.ts'
 
 export interface SystemFlags {
   only: WorkloadName[]
@@ -29,8 +29,8 @@ export type SystemName = 'cordillera' | 'postgres' | 'embedded' | 'postgres-alon
 
 /** A client's process loads only the library of its own system. */
 export const SYSTEMS: Record<SystemName, () => Promise<System>> = {
-  cordillera: () => import('./cordillera.js'),
-  postgres: () => import('./postgres.js'),
-  embedded: () => import('./cordillera-embedded.js'),
-  'postgres-alone': () => import('./postgres-alone.js'),
+  cordillera: () => import('./cordillera.ts'),
+  postgres: () => import('./postgres.ts'),
+  embedded: () => import('./cordillera-embedded.ts'),
+  'postgres-alone': () => import('./postgres-alone.ts'),
 }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { namesOf } from '../support/flags.js'
-import { isMetering } from './metering.js'
+import { namesOf } from '../support/flags.ts'
+import { isMetering } from './metering.ts'
 import {
   newRecord,
   RECORDS_MIN,
@@ -9,7 +9,7 @@ import {
   WORKLOADS,
   type WorkloadName,
   Workloads,
-} from './workloads.js'
+} from './workloads.ts'
 
 /** Runs a workload on a map. A racy store lets other calls run between its read and its write. */
 async function runOnMap(name: WorkloadName, { isRacy = false } = {}) {

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
-import { times } from '../support/documents.js'
-import { anyOf, below } from '../support/keys.js'
-import { isMetering, METERING, type Meter, type MeteringName, runMetering } from './metering.js'
+import { times } from '../support/documents.ts'
+import { anyOf, below } from '../support/keys.ts'
+import { isMetering, METERING, type Meter, type MeteringName, runMetering } from './metering.ts'
 
 /** A to F follow Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (2010). */
 export const WORKLOADS = {

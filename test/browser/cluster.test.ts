@@ -1,8 +1,8 @@
 import type { Overview } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { eventually } from '../support/eventually.js'
-import { startCluster } from '../support/scratch.js'
-import { ConsolePage } from './console-page.js'
+import { eventually } from '../support/eventually.ts'
+import { startCluster } from '../support/scratch.ts'
+import { ConsolePage } from './console-page.ts'
 
 const post = (body: object) => ({ method: 'POST', body: JSON.stringify(body) })
 

@@ -1,8 +1,8 @@
 import axe from 'axe-core'
 import type { Browser, BrowserContextOptions, Locator, Page } from 'playwright-core'
 import { afterAll, beforeAll, expect } from 'vitest'
-import { launchChromium } from '../../tools/chromium.js'
-import { afterTest } from '../support/scratch.js'
+import { launchChromium } from '../../tools/chromium.ts'
+import { afterTest } from '../support/scratch.ts'
 
 export const WAIT_MS = 45_000
 

@@ -1,8 +1,8 @@
 import type { DemoState, ScanAnswer } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { demoFlags, startDemo } from '../support/demo.js'
-import { eventually } from '../support/eventually.js'
-import { ConsolePage } from './console-page.js'
+import { demoFlags, startDemo } from '../support/demo.ts'
+import { eventually } from '../support/eventually.ts'
+import { ConsolePage } from './console-page.ts'
 
 test('the demo shows what runs, hides no result, and can start its nodes when all are down', async () => {
   const { url, interrupt } = await startDemo([...(await demoFlags(3)), '--nodes', '1'])

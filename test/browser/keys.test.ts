@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { startCluster } from '../support/scratch.js'
-import { ConsolePage, WAIT_MS } from './console-page.js'
+import { startCluster } from '../support/scratch.ts'
+import { ConsolePage, WAIT_MS } from './console-page.ts'
 
 const encoded = (key: string): string => Buffer.from(key).toString('base64url')
 

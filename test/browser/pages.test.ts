@@ -1,10 +1,10 @@
 import type { LostRanges, RangeInfo, RebalanceStatus } from '@cordillera/api'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { manyRanges, overviewOf } from '../../packages/console/src/testing/overviews.js'
-import { copyOf, nodeOf } from '../../packages/console/src/testing/rebalances.js'
-import { afterTest, startCluster } from '../support/scratch.js'
-import { ConsolePage, WAIT_MS } from './console-page.js'
+import { manyRanges, overviewOf } from '../../packages/console/src/testing/overviews.ts'
+import { copyOf, nodeOf } from '../../packages/console/src/testing/rebalances.ts'
+import { afterTest, startCluster } from '../support/scratch.ts'
+import { ConsolePage, WAIT_MS } from './console-page.ts'
 
 const IMAGE = '<img src=x onerror=alert(1)>'
 const SCRIPT = `${IMAGE}<script>alert(2)</script>`

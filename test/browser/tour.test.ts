@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto'
 import type { DemoState, OperatorInfo, Overview } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { demoFlags, startDemo, untilConsoleListens } from '../support/demo.js'
-import { eventually } from '../support/eventually.js'
-import { ConsolePage, WAIT_MS } from './console-page.js'
+import { demoFlags, startDemo, untilConsoleListens } from '../support/demo.ts'
+import { eventually } from '../support/eventually.ts'
+import { ConsolePage, WAIT_MS } from './console-page.ts'
 
 test('the tour loses no write, every action works, and an outage is explained', { timeout: 400_000 }, async () => {
   const flags = await demoFlags(4)

@@ -22,7 +22,7 @@ import {
   open,
   restore,
 } from 'cordillera'
-import { bin, freePorts, LocalCluster } from '../../tools/local-cluster.js'
+import { bin, freePorts, LocalCluster } from '../../tools/local-cluster.ts'
 
 /**
  * Checks the parts of the built package that depend on the operating system. They use no shell, no
@@ -69,7 +69,7 @@ async function kill(child: ChildProcess) {
 
 /** Starts a process that opens `path`. A command rejects if the process ends. */
 function startSharer(path: string, after: CheckContext['after']) {
-  const child = fork(support('sharing-process.js'), [path], { execArgv: [] })
+  const child = fork(support('sharing-process.ts'), [path], { execArgv: [] })
   after(() => kill(child))
   const exited = once(child, 'exit').then(([code]) => new Error(`the process ended with ${code}`))
   async function ask(command: string) {
@@ -107,7 +107,7 @@ const putsOf = (entries: Entry[]) => entries.map(([key, value]) => ({ type: 'put
 
 check("Level's suite passes", async ({ directory, signal }) => {
   const env = { ...process.env, TMPDIR: directory, TEMP: directory }
-  const args = [support('abstract-level-suite.js'), 'embedded']
+  const args = [support('abstract-level-suite.ts'), 'embedded']
   const { stdout } = await promisify(execFile)(process.execPath, args, { env, signal })
   const [, tests] = /^(\d+) tests, \d+ assertions, 0 failed/m.exec(stdout) ?? assert.fail(stdout)
   assert.ok(Number(tests) >= 1_400, stdout)

@@ -3,10 +3,10 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { stringify } from 'yaml'
-import { send } from '../support/http-client.js'
-import { deployPath } from '../support/manifests.js'
-import { alerts, dashboardQueries } from '../support/monitoring-files.js'
-import { scratchDirectory, startCluster } from '../support/scratch.js'
+import { send } from '../support/http-client.ts'
+import { deployPath } from '../support/manifests.ts'
+import { alerts, dashboardQueries } from '../support/monitoring-files.ts'
+import { scratchDirectory, startCluster } from '../support/scratch.ts'
 
 /** One value per minute: `1x20` repeats, and `9-1x5` counts down. */
 const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string[]; minutes?: number }> = {

@@ -6,9 +6,9 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, open, restore } from 'cordillera'
 import { expect, test } from 'vitest'
-import { bin } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { afterTest, scratchDirectory, startCluster } from '../support/scratch.js'
+import { bin } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { afterTest, scratchDirectory, startCluster } from '../support/scratch.ts'
 
 const LONG = { timeout: 300_000 }
 const ACCOUNTS = Array.from({ length: 512 }, (_, i) => `${(i % 16).toString(16)}-${i}`)

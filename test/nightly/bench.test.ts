@@ -2,11 +2,10 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { compiled } from '../../tools/paths.js'
-import { scratchDirectory } from '../support/scratch.js'
+import { scratchDirectory } from '../support/scratch.ts'
 
 /** Smoke tests, which judge no speed. They need root, and the packages in `bench/README.md`. */
-const bench = fileURLToPath(compiled('bench/run.ts'))
+const bench = fileURLToPath(new URL('../../bench/run.ts', import.meta.url))
 const checkout = fileURLToPath(new URL('../..', import.meta.url))
 
 test.each([

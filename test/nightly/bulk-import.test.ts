@@ -4,8 +4,8 @@ import { promisify } from 'node:util'
 import { ClassicLevel } from 'classic-level'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { bin, LocalCluster } from '../../tools/local-cluster.js'
-import { afterTest, scratchDirectory } from '../support/scratch.js'
+import { bin, LocalCluster } from '../../tools/local-cluster.ts'
+import { afterTest, scratchDirectory } from '../support/scratch.ts'
 
 const ENTRIES = 1_000_000
 const keyAt = (i: number) => `${i}`.padStart(16, '0')

@@ -2,10 +2,10 @@ import { randomBytes } from 'node:crypto'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.js'
-import { get, put, send } from '../support/http-client.js'
-import { cordillera } from '../support/run-script.js'
-import { startCluster } from '../support/scratch.js'
+import type { NodeProcess } from '../../tools/local-cluster.ts'
+import { get, put, send } from '../support/http-client.ts'
+import { cordillera } from '../support/run-script.ts'
+import { startCluster } from '../support/scratch.ts'
 
 function tableBytes({ dataPath }: NodeProcess): number {
   const tables = readdirSync(dataPath, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.ldb'))

@@ -1,8 +1,8 @@
 import type { DemoState } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { ConsolePage, WAIT_MS } from '../browser/console-page.js'
-import { demoFlags, startDemo, untilConsoleListens } from '../support/demo.js'
-import { proxiedNode } from '../support/nginx.js'
+import { ConsolePage, WAIT_MS } from '../browser/console-page.ts'
+import { demoFlags, startDemo, untilConsoleListens } from '../support/demo.ts'
+import { proxiedNode } from '../support/nginx.ts'
 
 test('a tour that is skipped starts the node that it has killed', async () => {
   const flags = await demoFlags(4)

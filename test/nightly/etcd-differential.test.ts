@@ -3,12 +3,12 @@ import { countWhile, SeededRandom } from '@cordillera/base'
 import { decode, encode, METHODS, type Response, WatchFilter, type WatchResponse } from '@cordillera/etcd'
 import { Client, credentials, type ServiceError } from '@grpc/grpc-js'
 import { expect, it } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.js'
-import { splitMoveAndKill, startEtcdNodes } from '../support/etcd-faults.js'
-import { EtcdRequestGenerator, KEYS } from '../support/etcd-requests.js'
-import { eventually } from '../support/eventually.js'
-import { startProgram } from '../support/programs.js'
-import { afterTest, scratchDirectory } from '../support/scratch.js'
+import { freePorts } from '../../tools/local-cluster.ts'
+import { splitMoveAndKill, startEtcdNodes } from '../support/etcd-faults.ts'
+import { EtcdRequestGenerator, KEYS } from '../support/etcd-requests.ts'
+import { eventually } from '../support/eventually.ts'
+import { startProgram } from '../support/programs.ts'
+import { afterTest, scratchDirectory } from '../support/scratch.ts'
 
 /** Sends the same random requests to etcd and to Cordillera, one at a time. Needs `etcd`. */
 

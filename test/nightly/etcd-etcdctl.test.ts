@@ -1,9 +1,9 @@
 import { spawn } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { duringFaults, splitAndMove, startEtcdNodes } from '../support/etcd-faults.js'
-import { eventually } from '../support/eventually.js'
-import { endProgram, shell } from '../support/programs.js'
-import { afterTest } from '../support/scratch.js'
+import { duringFaults, splitAndMove, startEtcdNodes } from '../support/etcd-faults.ts'
+import { eventually } from '../support/eventually.ts'
+import { endProgram, shell } from '../support/programs.ts'
+import { afterTest } from '../support/scratch.ts'
 
 const SOON = { timeout: 30_000, interval: 200 }
 const OUTAGE = /code = (Unavailable|DeadlineExceeded)/

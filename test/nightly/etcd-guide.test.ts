@@ -1,11 +1,11 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { bin, createCerts, freePorts } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { guideBlocks } from '../support/manifests.js'
-import { shell, startProgram } from '../support/programs.js'
-import { scratchDirectory } from '../support/scratch.js'
+import { bin, createCerts, freePorts } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { guideBlocks } from '../support/manifests.ts'
+import { shell, startProgram } from '../support/programs.ts'
+import { scratchDirectory } from '../support/scratch.ts'
 
 /** Starts the guide's node. All blocks get free ports instead of the usual ones. */
 async function followGuide({ tls = false } = {}) {

@@ -4,8 +4,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test, vi } from 'vitest'
-import { bin, freePorts } from '../../tools/local-cluster.js'
-import { afterTest, scratchDirectory, startCluster } from '../support/scratch.js'
+import { bin, freePorts } from '../../tools/local-cluster.ts'
+import { afterTest, scratchDirectory, startCluster } from '../support/scratch.ts'
 
 test('etcd import copies a real etcd that needs a certificate and a password', async () => {
   const cwd = scratchDirectory()

@@ -2,10 +2,10 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { bin, freePorts, type NodeProcess } from '../../tools/local-cluster.js'
-import { duringFaults, startEtcdNodes } from '../support/etcd-faults.js'
-import { endProgram, shell, startProgram } from '../support/programs.js'
-import { afterTest, scratchDirectory } from '../support/scratch.js'
+import { bin, freePorts, type NodeProcess } from '../../tools/local-cluster.ts'
+import { duringFaults, startEtcdNodes } from '../support/etcd-faults.ts'
+import { endProgram, shell, startProgram } from '../support/programs.ts'
+import { afterTest, scratchDirectory } from '../support/scratch.ts'
 
 const SOON = { timeout: 120_000, interval: 1_000 }
 /** PostgreSQL refuses to run as root. */

@@ -5,10 +5,9 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { open } from 'cordillera'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { LocalCluster } from '../../tools/local-cluster.js'
-import { compiled } from '../../tools/paths.js'
-import { install } from '../support/install-packed.js'
-import { scratchDirectory } from '../support/scratch.js'
+import { LocalCluster } from '../../tools/local-cluster.ts'
+import { install } from '../support/install-packed.ts'
+import { scratchDirectory } from '../support/scratch.ts'
 
 /** Runs the unmodified tests that other packages publish on npm. Only `level` is replaced. */
 const PACKAGES = [
@@ -83,7 +82,7 @@ function replaceLevel(): void {
   for (const path of Object.keys(packages)) {
     if (path.endsWith('node_modules/level')) rmSync(join(root, path), { recursive: true })
   }
-  const standIn = fileURLToPath(compiled('test/nightly/foreign/level.cts'))
+  const standIn = fileURLToPath(new URL('foreign/level.ts', import.meta.url))
   write('node_modules/level/index.js', `exports.Level = require(${JSON.stringify(standIn)}).Level`)
 }
 

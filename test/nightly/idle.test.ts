@@ -1,10 +1,10 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { get, put } from '../support/http-client.js'
-import { startCluster } from '../support/scratch.js'
+import type { NodeProcess } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { get, put } from '../support/http-client.ts'
+import { startCluster } from '../support/scratch.ts'
 
 const RANGES = 1_000
 /** Long enough to average out V8's occasional full garbage collections. */

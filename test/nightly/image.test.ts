@@ -2,10 +2,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest'
-import { eventually } from '../support/eventually.js'
-import { composeNodes, guideBlocks } from '../support/manifests.js'
-import { makeBaseImage, type Podman, startPodman } from '../support/podman.js'
-import { shell } from '../support/programs.js'
+import { eventually } from '../support/eventually.ts'
+import { composeNodes, guideBlocks } from '../support/manifests.ts'
+import { makeBaseImage, type Podman, startPodman } from '../support/podman.ts'
+import { shell } from '../support/programs.ts'
 
 /** Follows the Docker guide with real containers. */
 const [copyFiles, createCerts, composeUp, singleNode] = guideBlocks('deploying.md', 'Docker')

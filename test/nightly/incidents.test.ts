@@ -4,12 +4,12 @@ import { closeSync, constants, openSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { put, send } from '../support/http-client.js'
-import { newMachines } from '../support/machines.js'
-import { cordillera } from '../support/run-script.js'
-import { afterTest, newNode, startCluster } from '../support/scratch.js'
+import { bin, type NodeProcess } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { put, send } from '../support/http-client.ts'
+import { newMachines } from '../support/machines.ts'
+import { cordillera } from '../support/run-script.ts'
+import { afterTest, newNode, startCluster } from '../support/scratch.ts'
 
 const printed = (code: number, pattern: RegExp) => ({ code, out: expect.stringMatching(pattern) })
 

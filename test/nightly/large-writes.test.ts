@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { eventually } from '../support/eventually.js'
-import { afterTest, newCluster, newNode, scratchDirectory } from '../support/scratch.js'
+import { eventually } from '../support/eventually.ts'
+import { afterTest, newCluster, newNode, scratchDirectory } from '../support/scratch.ts'
 
 const value = randomBytes(12 << 20)
 const options = { valueEncoding: 'buffer' }

@@ -4,9 +4,9 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { destroy, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { put, send } from '../support/http-client.js'
+import type { NodeProcess } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { put, send } from '../support/http-client.ts'
 import {
   CLEAN_EXIT,
   command,
@@ -15,8 +15,8 @@ import {
   nodesOf,
   rangesOf,
   untilAllHoldReplicas,
-} from '../support/machines.js'
-import { prefixInRange } from '../support/range-keys.js'
+} from '../support/machines.ts'
+import { prefixInRange } from '../support/range-keys.ts'
 
 const LONG = { timeout: 240_000 }
 

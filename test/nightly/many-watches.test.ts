@@ -4,10 +4,10 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'cordillera'
 import { expect, test, vi } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { put } from '../support/http-client.js'
-import { afterTest, newCluster, startCluster } from '../support/scratch.js'
+import type { NodeProcess } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { put } from '../support/http-client.ts'
+import { afterTest, newCluster, startCluster } from '../support/scratch.ts'
 
 const { WATCH_SCALE = 1 } = process.env
 const SCALE = Number(WATCH_SCALE)

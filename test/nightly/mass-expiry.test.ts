@@ -1,7 +1,7 @@
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { eventually } from '../support/eventually.js'
-import { afterTest, startCluster } from '../support/scratch.js'
+import { eventually } from '../support/eventually.ts'
+import { afterTest, startCluster } from '../support/scratch.ts'
 
 const KEYS = 100_000
 const BATCH = 1_000

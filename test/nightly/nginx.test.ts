@@ -2,11 +2,11 @@ import { once } from 'node:events'
 import { createServer, get } from 'node:https'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { createCerts, freePorts, tlsOptions } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { send } from '../support/http-client.js'
-import { proxiedNode, startNginx } from '../support/nginx.js'
-import { afterTest, scratchDirectory } from '../support/scratch.js'
+import { createCerts, freePorts, tlsOptions } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { send } from '../support/http-client.ts'
+import { proxiedNode, startNginx } from '../support/nginx.ts'
+import { afterTest, scratchDirectory } from '../support/scratch.ts'
 
 test('keys, large values, watches and the console pass the proxy, although a node is down', async () => {
   const { url, agent, login, ask } = await proxiedNode()

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.js'
-import { afterTest, scratchDirectory } from '../support/scratch.js'
+import { freePorts } from '../../tools/local-cluster.ts'
+import { afterTest, scratchDirectory } from '../support/scratch.ts'
 
 test('open() bootstraps one cluster from a list, and a node with a new directory rejoins it', async () => {
   const directory = scratchDirectory()

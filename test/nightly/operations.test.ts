@@ -2,11 +2,11 @@ import type { RangeInfo } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '@cordillera/simulation-tests'
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { get } from '../support/http-client.js'
-import { RecordedClients } from '../support/recorded-clients.js'
-import { afterTest, newNode, startCluster } from '../support/scratch.js'
+import type { NodeProcess } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { get } from '../support/http-client.ts'
+import { RecordedClients } from '../support/recorded-clients.ts'
+import { afterTest, newNode, startCluster } from '../support/scratch.ts'
 
 /**
  * Runs a day's worth of admin commands in two minutes, under load. No request may fail, no write

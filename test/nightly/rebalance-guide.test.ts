@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { expect, test } from 'vitest'
-import { bin } from '../../tools/local-cluster.js'
-import { demoFlags, startDemo } from '../support/demo.js'
-import { shell } from '../support/programs.js'
-import { afterTest, scratchDirectory } from '../support/scratch.js'
+import { bin } from '../../tools/local-cluster.ts'
+import { demoFlags, startDemo } from '../support/demo.ts'
+import { shell } from '../support/programs.ts'
+import { afterTest, scratchDirectory } from '../support/scratch.ts'
 
 const GUIDE = new URL('../../packages/cordillera/docs/rebalance.md', import.meta.url)
 // The package has no types.

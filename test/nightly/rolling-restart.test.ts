@@ -2,10 +2,10 @@ import { once } from 'node:events'
 import { Agent } from 'node:http'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { expect, test } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { send } from '../support/http-client.js'
-import { afterTest, startCluster } from '../support/scratch.js'
+import type { NodeProcess } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { send } from '../support/http-client.ts'
+import { afterTest, startCluster } from '../support/scratch.ts'
 
 /** Checks `/readyz` every second, and drops a node after `fall` failures. It never retries. */
 async function startBalancer(nodes: readonly NodeProcess[], fall: number) {

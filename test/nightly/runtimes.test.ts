@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.js'
-import { install, installPnpm, PNPM_FLAG, pack } from '../support/install-packed.js'
-import { scratchDirectory } from '../support/scratch.js'
+import { freePorts } from '../../tools/local-cluster.ts'
+import { install, installPnpm, PNPM_FLAG, pack } from '../support/install-packed.ts'
+import { scratchDirectory } from '../support/scratch.ts'
 
 /** Installs the packed file with pnpm, and runs it on every supported runtime. Needs Linux on x64. */
 const RUNTIMES = [

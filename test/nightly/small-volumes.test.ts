@@ -3,10 +3,10 @@ import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, open } from 'cordillera'
 import { expect, type TestContext, test, vi } from 'vitest'
-import { SmallDisk } from '../../tools/nightly/disk-faults.js'
-import { send } from '../support/http-client.js'
-import { runScript } from '../support/run-script.js'
-import { afterTest, newNode, scratchDirectory } from '../support/scratch.js'
+import { SmallDisk } from '../../tools/nightly/disk-faults.ts'
+import { send } from '../support/http-client.ts'
+import { runScript } from '../support/run-script.ts'
+import { afterTest, newNode, scratchDirectory } from '../support/scratch.ts'
 
 const VALUE = randomBytes(150_000).toString('base64')
 const RECOVERY = { timeout: 90_000, interval: 250 }

@@ -2,10 +2,10 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
-import { bin } from '../../tools/local-cluster.js'
-import { runScript } from '../support/run-script.js'
-import { afterTest, startCluster } from '../support/scratch.js'
-import { outliveStoppedHolder } from '../support/stopped-holder.js'
+import { bin } from '../../tools/local-cluster.ts'
+import { runScript } from '../support/run-script.ts'
+import { afterTest, startCluster } from '../support/scratch.ts'
+import { outliveStoppedHolder } from '../support/stopped-holder.ts'
 
 test('a holder that is stopped for a minute cannot write afterwards', { timeout: 180_000 }, async () => {
   const { peerAddress } = (await startCluster()).nodes[0]!

@@ -2,10 +2,10 @@ import { mkdirSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { eventually } from '../support/eventually.js'
-import { deployPath, guideBlocks, readManifest } from '../support/manifests.js'
-import { shell, startProgram } from '../support/programs.js'
-import { afterTest, scratchDirectory } from '../support/scratch.js'
+import { eventually } from '../support/eventually.ts'
+import { deployPath, guideBlocks, readManifest } from '../support/manifests.ts'
+import { shell, startProgram } from '../support/programs.ts'
+import { afterTest, scratchDirectory } from '../support/scratch.ts'
 
 const repository = fileURLToPath(new URL('../..', import.meta.url))
 

@@ -4,10 +4,10 @@ import { cpSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.js'
-import { eventually } from '../support/eventually.js'
-import { install, installPacked } from '../support/install-packed.js'
-import { afterTest, scratchDirectory } from '../support/scratch.js'
+import { freePorts } from '../../tools/local-cluster.ts'
+import { eventually } from '../support/eventually.ts'
+import { install, installPacked } from '../support/install-packed.ts'
+import { afterTest, scratchDirectory } from '../support/scratch.ts'
 
 /** Uses the packed packages with the tools that applications are built and tested with. */
 const TOOLS = [

@@ -3,9 +3,9 @@ import { createRequire } from 'node:module'
 import { text } from 'node:stream/consumers'
 import type { ClusterSettings, DemoState, Heat, MetricHistory, Overview, Traffic } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { demoFlags, startDemo } from '../support/demo.js'
-import { eventually } from '../support/eventually.js'
-import { afterTest } from '../support/scratch.js'
+import { demoFlags, startDemo } from '../support/demo.ts'
+import { eventually } from '../support/eventually.ts'
+import { afterTest } from '../support/scratch.ts'
 
 async function ask<T = DemoState>(url: string, path: string, method = 'GET'): Promise<T> {
   const answer = await fetch(url + path, { method })

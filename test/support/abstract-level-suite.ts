@@ -4,12 +4,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Cordillera, connect, open } from 'cordillera'
 import tape from 'tape'
-import { freePorts, LocalCluster } from '../../tools/local-cluster.js'
+import { freePorts, LocalCluster } from '../../tools/local-cluster.ts'
 
 /**
  * Runs the unmodified `abstract-level` test suite. Prints failed assertions, then a summary line.
  *
- * Usage: `node dist/test/support/abstract-level-suite.js embedded|memory|members|connect`
+ * Usage: `node test/support/abstract-level-suite.ts embedded|memory|members|connect`
  *
  * One cluster serves the whole run. Each database that the suite opens gets its own keyspace.
  */

@@ -2,10 +2,9 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect } from 'vitest'
-import { compiled } from '../../tools/paths.js'
-import { scratchDirectory } from './scratch.js'
+import { scratchDirectory } from './scratch.ts'
 
-const SUITE = fileURLToPath(compiled('test/support/abstract-level-suite.ts'))
+const SUITE = fileURLToPath(new URL('abstract-level-suite.ts', import.meta.url))
 
 export async function expectSuiteToPass(kind: 'embedded' | 'memory' | 'members' | 'connect'): Promise<void> {
   // On Windows, the suite leaves its files in TEMP.

@@ -2,28 +2,26 @@ import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { isDeepStrictEqual } from 'node:util'
 import { expect } from 'vitest'
-import { compiled } from '../../tools/paths.js'
-import { eventually } from './eventually.js'
-import type { Build } from './last-release.js'
-import { prefixInRange } from './range-keys.js'
-import type { Command, Entry, Report, WriterOptions } from './reporting-writer.js'
-import { afterTest } from './scratch.js'
+import { eventually } from './eventually.ts'
+import type { Build } from './last-release.ts'
+import { prefixInRange } from './range-keys.ts'
+import type { Command, Entry, Report, WriterOptions } from './reporting-writer.ts'
+import { afterTest } from './scratch.ts'
 
 const COUNTERS: [string, string] = ['added', 'committed']
 const ROUNDS_PER_STEP = 4
 
 /** A process that runs `reporting-writer.ts`. */
 export class Writer {
+  readonly name: string
   readonly #child: ChildProcess
   readonly written: Entry[] = []
   rounds = 0
   #read: Extract<Report, { type: 'read' }> | undefined
 
-  constructor(
-    readonly name: string,
-    options: WriterOptions,
-  ) {
-    this.#child = fork(compiled('test/support/reporting-writer.ts'), [JSON.stringify(options)], { execArgv: [] })
+  constructor(name: string, options: WriterOptions) {
+    this.name = name
+    this.#child = fork(new URL('reporting-writer.ts', import.meta.url), [JSON.stringify(options)], { execArgv: [] })
     afterTest(() => this.kill())
     this.#child.on('message', (report: Report) => {
       if (report.type === 'read') this.#read = report
@@ -78,10 +76,13 @@ export class Writer {
 
 /** Runs writers of any build on one database, and knows exactly what it must hold. */
 export class AcknowledgedWrites {
+  readonly location: WriterOptions['location']
   readonly #all: Writer[] = []
   readonly #running = new Set<Writer>()
 
-  constructor(readonly location: WriterOptions['location']) {}
+  constructor(location: WriterOptions['location']) {
+    this.location = location
+  }
 
   /** Resolves once the new writer has written. */
   async start({ library, version }: Build): Promise<Writer> {

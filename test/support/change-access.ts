@@ -1,5 +1,5 @@
 import type { AccessChanged, AccessCommand } from '@cordillera/api'
-import type { NodeProcess } from '../../tools/local-cluster.js'
+import type { NodeProcess } from '../../tools/local-cluster.ts'
 
 /** Changes users, roles or tokens as the administrator. */
 export function changeAccess(node: NodeProcess, command: AccessCommand): Promise<AccessChanged> {

@@ -5,11 +5,11 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { Etcd3 } from 'etcd3'
 import { expect } from 'vitest'
-import { freePorts } from '../../tools/local-cluster.js'
-import { ROOT } from '../../tools/paths.js'
-import { eventually } from './eventually.js'
-import { get, put, send } from './http-client.js'
-import { afterTest } from './scratch.js'
+import { freePorts } from '../../tools/local-cluster.ts'
+import { ROOT } from '../../tools/paths.ts'
+import { eventually } from './eventually.ts'
+import { get, put, send } from './http-client.ts'
+import { afterTest } from './scratch.ts'
 
 /** Checks of an application that has installed the package, in whatever way. */
 const repository = fileURLToPath(ROOT)

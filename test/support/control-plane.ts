@@ -2,9 +2,9 @@ import type { ChildProcess } from 'node:child_process'
 import { generateKeyPairSync, randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { freePorts } from '../../tools/local-cluster.js'
-import { eventually } from './eventually.js'
-import { startProgram } from './programs.js'
+import { freePorts } from '../../tools/local-cluster.ts'
+import { eventually } from './eventually.ts'
+import { startProgram } from './programs.ts'
 
 /**
  * Writes `kubeconfig` and the API server's keys to `directory`. The API will answer at `url`

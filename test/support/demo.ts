@@ -1,8 +1,8 @@
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
-import { bin, consecutivePorts, freePorts } from '../../tools/local-cluster.js'
-import { eventually } from './eventually.js'
-import { afterTest, scratchDirectory } from './scratch.js'
+import { bin, consecutivePorts, freePorts } from '../../tools/local-cluster.ts'
+import { eventually } from './eventually.ts'
+import { afterTest, scratchDirectory } from './scratch.ts'
 
 /** The flags of a demo with room for `nodes` nodes. Use them again to restart it. */
 export async function demoFlags(nodes: number): Promise<string[]> {

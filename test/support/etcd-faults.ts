@@ -1,8 +1,8 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { RangeInfo } from '@cordillera/api'
-import type { NodeProcess } from '../../tools/local-cluster.js'
-import { eventually } from './eventually.js'
-import { startCluster } from './scratch.js'
+import type { NodeProcess } from '../../tools/local-cluster.ts'
+import { eventually } from './eventually.ts'
+import { startCluster } from './scratch.ts'
 
 const KEYSPACE = 'keyspace=cordillera.etcd'
 /** Clients reconnect with a backoff. Without a calm time, they could lose all nodes at once. */

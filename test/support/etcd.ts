@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { Etcd3 } from 'etcd3'
-import { type NodeProcess, tlsOptions } from '../../tools/local-cluster.js'
-import { afterTest } from './scratch.js'
+import { type NodeProcess, tlsOptions } from '../../tools/local-cluster.ts'
+import { afterTest } from './scratch.ts'
 
 /** Clients for the nodes of `startCluster({ etcd: true })`. */
 

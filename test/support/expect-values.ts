@@ -1,5 +1,5 @@
 import { expect } from 'vitest'
-import { get } from './http-client.js'
+import { get } from './http-client.ts'
 
 const READERS = 32
 

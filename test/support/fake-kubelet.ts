@@ -4,9 +4,9 @@ import { closeSync, openSync, writeFileSync } from 'node:fs'
 import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { bin } from '../../tools/local-cluster.js'
-import { send } from './http-client.js'
-import { kubernetesNodes } from './manifests.js'
+import { bin } from '../../tools/local-cluster.ts'
+import { send } from './http-client.ts'
+import { kubernetesNodes } from './manifests.ts'
 
 const PODS = kubernetesNodes(5)
 const POLL_MS = 500

@@ -3,7 +3,7 @@ import { devNull } from 'node:os'
 import { setTimeout as pause } from 'node:timers/promises'
 import { open } from 'cordillera'
 
-// Runs out of file descriptors while writing. Usage: `node few-descriptors.js DIRECTORY`
+// Runs out of file descriptors while writing. Usage: `node few-descriptors.ts DIRECTORY`
 
 const db = open<string, Buffer>(process.argv[2]!, { valueEncoding: 'buffer' })
 const value = Buffer.alloc(1 << 20, 7)

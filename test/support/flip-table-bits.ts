@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import type * as Level from 'classic-level'
-import { ROOT } from '../../tools/paths.js'
+import { ROOT } from '../../tools/paths.ts'
 
 /**
  * Flips bits of a small table, one at a time, and prints a {@link FlipReport} of what LevelDB makes

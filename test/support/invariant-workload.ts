@@ -2,8 +2,8 @@ import { Agent } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { ScanAnswer } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
-import type { LocalCluster } from '../../tools/local-cluster.js'
-import { type Answer, type SendOptions, send } from './http-client.js'
+import type { LocalCluster } from '../../tools/local-cluster.ts'
+import { type Answer, type SendOptions, send } from './http-client.ts'
 
 /**
  * HTTP clients that check invariants as they run, without recording a history.

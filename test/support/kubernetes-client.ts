@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect } from 'vitest'
-import { eventually } from './eventually.js'
-import { afterTest } from './scratch.js'
+import { eventually } from './eventually.ts'
+import { afterTest } from './scratch.ts'
 
 export interface KubernetesObject {
   metadata: {

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import { ROOT } from '../../tools/paths.js'
+import { ROOT } from '../../tools/paths.ts'
 
 /** The release that users upgrade from. */
 export const LAST_RELEASE = { version: '0.2.0', commit: '7592c430', protocol: 2 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { inspect } from 'node:util'
 import { SeededRandom } from '@cordillera/base'
 import type { Cordillera } from 'cordillera'
-import { type Call, CallHistory, type Entries } from './call-history.js'
+import { type Call, CallHistory, type Entries } from './call-history.ts'
 
 /**
  * An application that has a bad day. It makes overlapping calls, while `close()`, `open()`, aborts

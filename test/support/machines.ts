@@ -1,9 +1,9 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import type { NodeInfo, RangeInfo } from '@cordillera/api'
-import { bin, createCerts, createMachines, type NodeProcess } from '../../tools/local-cluster.js'
-import { eventually } from './eventually.js'
-import { afterTest, scratchDirectory } from './scratch.js'
+import { bin, createCerts, createMachines, type NodeProcess } from '../../tools/local-cluster.ts'
+import { eventually } from './eventually.ts'
+import { afterTest, scratchDirectory } from './scratch.ts'
 
 export const CLEAN_EXIT = { code: 0, signal: null }
 

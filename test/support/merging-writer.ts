@@ -1,7 +1,7 @@
 import { DEFAULT_SETTINGS, keyspaceSpan } from '@cordillera/ranges'
-import type * as Library from '../../packages/cordillera/src/library/open.js'
-import type * as Database from '../../packages/database/src/index.js'
-import { ROOT } from '../../tools/paths.js'
+import type * as Library from '../../packages/cordillera/src/library/open.ts'
+import type * as Database from '../../packages/database/src/index.ts'
+import { ROOT } from '../../tools/paths.ts'
 
 /**
  * Writes across ranges while they merge, until it is killed. Each acknowledged batch puts its name

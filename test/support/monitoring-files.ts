@@ -1,5 +1,5 @@
 import { parse } from 'yaml'
-import { readManifest } from './manifests.js'
+import { readManifest } from './manifests.ts'
 
 export const alerts: { alert: string; expr: string; annotations: Record<string, string> }[] = parse(
   readManifest('alerts.yaml'),

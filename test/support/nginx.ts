@@ -1,12 +1,12 @@
 import { writeFileSync } from 'node:fs'
 import { Agent } from 'node:https'
 import { join } from 'node:path'
-import { bin, freePorts, tlsOptions } from '../../tools/local-cluster.js'
-import { eventually } from './eventually.js'
-import { type SendOptions, send } from './http-client.js'
-import { readManifest } from './manifests.js'
-import { shell, startProgram } from './programs.js'
-import { scratchDirectory, startCluster } from './scratch.js'
+import { bin, freePorts, tlsOptions } from '../../tools/local-cluster.ts'
+import { eventually } from './eventually.ts'
+import { type SendOptions, send } from './http-client.ts'
+import { readManifest } from './manifests.ts'
+import { shell, startProgram } from './programs.ts'
+import { scratchDirectory, startCluster } from './scratch.ts'
 
 /** Runs `deploy/nginx.conf` in front of three addresses. */
 export async function startNginx(certs: string, upstreams: readonly string[], edit = (text: string) => text) {

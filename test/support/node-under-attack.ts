@@ -2,9 +2,9 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect } from 'vitest'
-import { LocalCluster, type NodeProcess } from '../../tools/local-cluster.js'
-import { get, put } from './http-client.js'
-import { INITIAL_RANGES } from './range-keys.js'
+import { LocalCluster, type NodeProcess } from '../../tools/local-cluster.ts'
+import { get, put } from './http-client.ts'
+import { INITIAL_RANGES } from './range-keys.ts'
 
 /** A node that several tests attack. After each, it must still serve and hold no stray keys. */
 export class NodeUnderAttack {

@@ -5,7 +5,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { type CordilleraError, open } from 'cordillera'
 
 // Opens and closes with ever more free file descriptors, and prints the distinct outcomes.
-// Usage: `node open-at-file-limit.js DIRECTORY`
+// Usage: `node open-at-file-limit.ts DIRECTORY`
 
 /** Takes all descriptors but `left`, and returns the function that frees them. */
 function takeAllBut(left: number) {

@@ -10,7 +10,7 @@ import {
   randomBelow,
   WORK_MS,
   type Work,
-} from './transaction-patterns.js'
+} from './transaction-patterns.ts'
 
 /** Under load, this many callers run in loops for this long, unless the pattern has `arrivals`. */
 const [CALLERS, LOOP_MS] = [32, 15_000]

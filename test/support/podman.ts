@@ -2,9 +2,9 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { eventually } from './eventually.js'
-import { readManifest } from './manifests.js'
-import { shell } from './programs.js'
+import { eventually } from './eventually.ts'
+import { readManifest } from './manifests.ts'
+import { shell } from './programs.ts'
 
 const pathOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
 

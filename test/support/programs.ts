@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { afterTest } from './scratch.js'
+import { afterTest } from './scratch.ts'
 
 /** Runs a server in `directory` until the test ends. Rejects if the program is not installed. */
 export async function startProgram(directory: string, program: string, args: readonly string[]): Promise<ChildProcess> {

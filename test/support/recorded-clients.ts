@@ -1,9 +1,9 @@
 import { Agent } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Operation } from '@cordillera/simulation-tests'
-import type { LocalCluster } from '../../tools/local-cluster.js'
-import { type Answer, NotSentError, send } from './http-client.js'
-import { prefixInRange } from './range-keys.js'
+import type { LocalCluster } from '../../tools/local-cluster.ts'
+import { type Answer, NotSentError, send } from './http-client.ts'
+import { prefixInRange } from './range-keys.ts'
 
 /**
  * HTTP clients that record a history of a few shared keys for the linearizability checker.

@@ -2,7 +2,7 @@ import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { promisify } from 'node:util'
-import { bin } from '../../tools/local-cluster.js'
+import { bin } from '../../tools/local-cluster.ts'
 
 /** Runs a Node.js script to its end. A non-zero exit code is returned, not thrown. */
 export async function runScript(script: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {

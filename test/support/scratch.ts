@@ -10,9 +10,8 @@ import {
   LocalCluster,
   type NodeOptions,
   NodeProcess,
-} from '../../tools/local-cluster.js'
-import { compiled } from '../../tools/paths.js'
-import { INITIAL_RANGES } from './range-keys.js'
+} from '../../tools/local-cluster.ts'
+import { INITIAL_RANGES } from './range-keys.ts'
 
 /**
  * Creates nodes and directories that are removed after the test. If the test fails, the end of each
@@ -58,7 +57,7 @@ const LINES_SHOWN = 40
 
 /** Starts `sharing-process.ts` on a directory, and kills it after the test. */
 export function forkOwner(location: string): ChildProcess {
-  const owner = fork(compiled('test/support/sharing-process.ts'), [location], { execArgv: [] })
+  const owner = fork(new URL('sharing-process.ts', import.meta.url), [location], { execArgv: [] })
   const exited = once(owner, 'exit')
   afterTest(async () => {
     owner.kill('SIGKILL')

@@ -3,15 +3,14 @@ import { once } from 'node:events'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Cordillera } from 'cordillera'
 import { expect } from 'vitest'
-import { compiled } from '../../tools/paths.js'
-import { eventually } from './eventually.js'
-import { afterTest } from './scratch.js'
+import { eventually } from './eventually.ts'
+import { afterTest } from './scratch.ts'
 
 /** Stops a holder with SIGSTOP until `db` has its lock, and for at least `stoppedMs`. */
 export async function outliveStoppedHolder(db: Cordillera, args: [way: string, where: string], stoppedMs = 0) {
   afterTest(() => db.close())
   await db.open()
-  const holder = fork(compiled('test/support/lock-holder.ts'), args, { execArgv: [] })
+  const holder = fork(new URL('lock-holder.ts', import.meta.url), args, { execArgv: [] })
   afterTest(() => void holder.kill('SIGKILL'))
   const [{ token }] = await once(holder, 'message')
   holder.kill('SIGSTOP')

@@ -1,13 +1,12 @@
 import { fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { expect } from 'vitest'
-import type { NodeProcess } from '../../tools/local-cluster.js'
-import { compiled } from '../../tools/paths.js'
-import { eventually } from './eventually.js'
-import { afterTest } from './scratch.js'
-import { sized } from './sized.js'
+import type { NodeProcess } from '../../tools/local-cluster.ts'
+import { eventually } from './eventually.ts'
+import { afterTest } from './scratch.ts'
+import { sized } from './sized.ts'
 
-export const CLIENT_SCRIPT = fileURLToPath(compiled('test/support/upgrade-client.ts'))
+export const CLIENT_SCRIPT = fileURLToPath(new URL('upgrade-client.ts', import.meta.url))
 
 /** Returns a function that waits for more rounds, and fails if any request has failed. */
 export function startClient(nodes: readonly NodeProcess[], execArgv: string[], script = CLIENT_SCRIPT) {

@@ -2,7 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join, sep } from 'node:path'
 import { expect, it } from 'vitest'
-import { ROOT } from '../paths.js'
+import { ROOT } from '../paths.ts'
 import { BINARIES, checkedBinary } from './leveldb-edits.mjs'
 
 const require = createRequire(import.meta.url)

@@ -3,8 +3,8 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { checkRepository } from './package-checks.js'
-import { readRepository } from './repository.js'
+import { checkRepository } from './package-checks.ts'
+import { readRepository } from './repository.ts'
 
 /**
  * Each test plants one violation in a small, valid repository. Forbidden text is assembled from

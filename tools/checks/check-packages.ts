@@ -1,11 +1,11 @@
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { ROOT } from '../paths.js'
-import { checkRepository } from './package-checks.js'
-import { readRepository } from './repository.js'
+import { ROOT } from '../paths.ts'
+import { checkRepository } from './package-checks.ts'
+import { readRepository } from './repository.ts'
 
 /**
- * `node dist/tools/checks/check-packages.js [ROOT]` prints each violation of the rules in
+ * `node tools/checks/check-packages.ts [ROOT]` prints each violation of the rules in
  * `package-checks.ts`, and exits with 1 if it finds any.
  */
 const repository = readRepository(resolve(process.argv[2] ?? fileURLToPath(ROOT)))

@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { COMMANDS } from '../../bench/results/commands.js'
-import { figuresOf } from '../../bench/scale-out/figures.js'
-import { CHART_CASE, publicationOf, publishedRecords } from '../../bench/scale-out/publication.js'
+import { COMMANDS } from '../../bench/results/commands.ts'
+import { figuresOf } from '../../bench/scale-out/figures.ts'
+import { CHART_CASE, publicationOf, publishedRecords } from '../../bench/scale-out/publication.ts'
 
 const root = new URL('../../', import.meta.url)
 const GUIDES = 'packages/cordillera/docs/'

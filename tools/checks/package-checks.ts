@@ -11,8 +11,8 @@ import {
   packageName,
   tryPackageDirectory,
   walls,
-} from './package-table.js'
-import type { Manifest, Package, Repository, SourceFile } from './repository.js'
+} from './package-table.ts'
+import type { Manifest, Package, Repository, SourceFile } from './repository.ts'
 
 interface Problem {
   rule: string

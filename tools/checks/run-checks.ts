@@ -4,7 +4,7 @@ import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs, stripVTControlCharacters } from 'node:util'
 import type { JsonTestResult, JsonTestResults } from 'vitest/node'
-import { ROOT } from '../paths.js'
+import { ROOT } from '../paths.ts'
 
 /**
  * Runs the checks of `npm test`, `npm run check` or `npm run test:full`. Each command includes the

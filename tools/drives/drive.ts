@@ -1,8 +1,8 @@
 import { execFileSync } from 'node:child_process'
 import { closeSync, mkdirSync, openSync, readSync, rmSync, truncateSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Commands } from './fuse-server.js'
-import { type Cut, type Fault, nowMs } from './recording-drive.js'
+import type { Commands } from './fuse-server.ts'
+import { type Cut, type Fault, nowMs } from './recording-drive.ts'
 
 /** Large enough for a node to stay clear of its reserve of 256 MiB. Unused blocks cost nothing. */
 const DRIVE_BYTES = 768 << 20
@@ -28,12 +28,14 @@ export const run = (program: string, ...args: string[]) =>
 
 /** Formats drives, and talks to fuse-server.ts, which holds their contents. */
 export class FuseDriveController {
+  readonly scratch: string
   readonly path
   #controlFd
   /** One freshly formatted drive for each file system, because copying is faster than `mkfs`. */
   #blanks = new Map<FileSystem, Drive>()
 
-  constructor(readonly scratch: string) {
+  constructor(scratch: string) {
+    this.scratch = scratch
     this.path = join(scratch, 'drives')
     mkdirSync(this.path)
     const options = `fd=${DEVICE_FD},rootmode=40000,user_id=0,group_id=0`
@@ -73,16 +75,14 @@ export class FuseDriveController {
 
 /** A real file system on a loop device, whose file is a recording drive. */
 export class Drive {
+  readonly system: FileSystem
   #bay
   #id
   /** Where the drive is mounted. */
   path: string | undefined
 
-  constructor(
-    bay: FuseDriveController,
-    id: number,
-    readonly system: FileSystem,
-  ) {
+  constructor(bay: FuseDriveController, id: number, system: FileSystem) {
+    this.system = system
     this.#bay = bay
     this.#id = id
   }

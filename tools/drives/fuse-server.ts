@@ -1,6 +1,6 @@
 import { closeSync, fstatSync, ftruncateSync, openSync, readSync, writeSync } from 'node:fs'
 import { constants } from 'node:os'
-import { BLOCK_BYTES, type Cut, type Fault, RecordingDrive, ZERO_BLOCK } from './recording-drive.js'
+import { BLOCK_BYTES, type Cut, type Fault, RecordingDrive, ZERO_BLOCK } from './recording-drive.ts'
 
 /**
  * A process that serves each recording drive as a file, named after its id. It speaks the FUSE

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { judge } from './judge.js'
-import { type JournalEvent, planOf, valueFor, type WriteEnding } from './load.js'
+import { judge } from './judge.ts'
+import { type JournalEvent, planOf, valueFor, type WriteEnding } from './load.ts'
 
 const LANE = 0
 const NUMBERS = [1, 2, 3, 4, 5, 6, 7, 8]

@@ -1,4 +1,4 @@
-import { type Database, type JournalEvent, LOAD_SPAN, type Plan, planOf, valueFor } from './load.js'
+import { type Database, type JournalEvent, LOAD_SPAN, type Plan, planOf, valueFor } from './load.ts'
 
 /** Compares what a database holds after a power cut with the journal of the load. */
 

@@ -3,8 +3,8 @@ import { openSync, readFileSync, writeSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { SeededRandom } from '@cordillera/base'
 import type { Cordillera, Durability, VersionListener } from 'cordillera'
-import type { CodedError } from '../soak/cluster.js'
-import { nowMs } from './recording-drive.js'
+import type { CodedError } from '../soak/cluster.ts'
+import { nowMs } from './recording-drive.ts'
 
 /**
  * A load of writes. A *lane* makes one write at a time, on keys of its own. Each write follows from

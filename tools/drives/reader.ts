@@ -1,5 +1,5 @@
 import { type CordilleraError, type OpenOptions, open } from 'cordillera'
-import { valueFor } from './load.js'
+import { valueFor } from './load.ts'
 
 /** An application that gets every key of the scenario `bad-sector`, and prints the outcomes. */
 

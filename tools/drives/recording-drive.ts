@@ -34,6 +34,8 @@ type Flush = { atMs: number; data?: undefined }
  * cache, so that any moment of a run can become a power cut afterwards.
  */
 export class RecordingDrive {
+  readonly bytes: number
+  readonly initialBlocks: ReadonlyMap<number, Buffer>
   #record: (Write | Flush)[] = []
   #blocks
   #fault: Fault | undefined
@@ -41,10 +43,9 @@ export class RecordingDrive {
   strikes = 0
 
   /** `initialBlocks` has the blocks by number. Drives share them, so they never change. */
-  constructor(
-    readonly bytes: number,
-    readonly initialBlocks: ReadonlyMap<number, Buffer>,
-  ) {
+  constructor(bytes: number, initialBlocks: ReadonlyMap<number, Buffer>) {
+    this.bytes = bytes
+    this.initialBlocks = initialBlocks
     this.#blocks = new Map(initialBlocks)
   }
 

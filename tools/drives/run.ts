@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { bin } from '../local-cluster.js'
+import { bin } from '../local-cluster.ts'
 
 /** Cuts the power under real file systems, and makes their drives fail. See `test/CATALOGUE.md`. */
 
@@ -19,7 +19,7 @@ const SCENARIOS: Record<string, number> = {
   'bad-sector': 4,
   'write-errors': 100,
 }
-const USAGE = `Usage, as root after a build: node dist/tools/drives/run.js [SCENARIO…] [options]
+const USAGE = `Usage, as root after a build: node tools/drives/run.ts [SCENARIO…] [options]
   SCENARIO     ${Object.keys(SCENARIOS).join(', ')} (default: all)
   --count N    the number of power cuts or drive errors in each scenario
   --seed N     fixes the random choices, but not the timing`
@@ -72,8 +72,8 @@ async function runScenario(name: string, count: number, seed: number) {
   const options: SpawnOptions = { stdio: ['ignore', 'inherit', 'inherit', device] }
   // The server stays outside the namespaces, because the kernel needs it to unmount their drives.
   // Its own session keeps Ctrl-C from ending it before that.
-  const server = spawn(process.execPath, [pathOf('fuse-server.js')], { ...options, detached: true })
-  const command = [process.execPath, pathOf('scenario.js'), JSON.stringify({ name, count, seed, scratch })]
+  const server = spawn(process.execPath, [pathOf('fuse-server.ts')], { ...options, detached: true })
+  const command = [process.execPath, pathOf('scenario.ts'), JSON.stringify({ name, count, seed, scratch })]
   const scenario = spawn('unshare', [...NAMESPACES, ...command], options)
   closeSync(device)
   const kill = () => scenario.kill('SIGKILL')

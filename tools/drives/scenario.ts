@@ -1,6 +1,6 @@
 import { inspect } from 'node:util'
-import { run } from './drive.js'
-import { DriveFaultTrial, type TrialOptions } from './trial.js'
+import { run } from './drive.ts'
+import { DriveFaultTrial, type TrialOptions } from './trial.ts'
 
 /** The process that run.ts starts in new namespaces. It runs one scenario to its first failure. */
 
@@ -13,7 +13,7 @@ process.on('uncaughtException', (error) => {
   trial.saveEvidence(error)
   process.exit(1)
 })
-const { default: runScenario } = await import(`./scenarios/${name}.js`)
+const { default: runScenario } = await import(`./scenarios/${name}.ts`)
 await runScenario(trial)
 trial.printSummary()
 process.exit(0)

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { inspect } from 'node:util'
 import { SeededRandom } from '@cordillera/base'
 import { oneOf } from '@cordillera/simulator'
-import { within } from '../soak/cluster.js'
-import { type Drive, FuseDriveController } from './drive.js'
-import type { JournalEvent } from './load.js'
+import { within } from '../soak/cluster.ts'
+import { type Drive, FuseDriveController } from './drive.ts'
+import type { JournalEvent } from './load.ts'
 
 /** How much of a drive's cache survives a cut. A part of it is the hardest case. */
 const KEPT_PERCENTS = [0, 50, 50, 90, 100]

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { open } from 'cordillera'
-import { EventJournal, LETTERS, WriteLoad } from './load.js'
-import { nowMs } from './recording-drive.js'
+import { EventJournal, LETTERS, WriteLoad } from './load.ts'
+import { nowMs } from './recording-drive.ts'
 
 /** An application that opens a database, writes, and then closes it or is killed. */
 

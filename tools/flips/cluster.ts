@@ -5,10 +5,10 @@ import type { OperatorRequest, RangeHashes } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import type { BootstrapConfig } from '@cordillera/node'
 import { type Cordillera, connect } from 'cordillera'
-import { InProcessNode } from './in-process-node.js'
-import { BATCHES } from './model.js'
-import { writeTable } from './tables.js'
-import { BitFlipTrial, type TrialJob } from './trial.js'
+import { InProcessNode } from './in-process-node.ts'
+import { BATCHES } from './model.ts'
+import { writeTable } from './tables.ts'
+import { BitFlipTrial, type TrialJob } from './trial.ts'
 
 /**
  * Flips a bit under one of four nodes, the *victim*. The first three nodes hold the range with the

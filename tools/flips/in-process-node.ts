@@ -22,6 +22,7 @@ const DAMAGE_EVENT = /^(?:replica-(?:damaged|failed|quarantined)|tables-repaired
  * and a small log, because those would take most of the time of a flip.
  */
 export class InProcessNode {
+  readonly directory: string
   /** Why the node has stopped. It starts again each time, as under a supervisor. */
   failures: Error[] = []
   damageEvents: { event: string }[] = []
@@ -31,10 +32,8 @@ export class InProcessNode {
   #running: RunningNode | undefined
   #restarting: Promise<void> | undefined
 
-  constructor(
-    readonly directory: string,
-    port: number,
-  ) {
+  constructor(directory: string, port: number) {
+    this.directory = directory
     this.address = { host: '127.0.0.1', port }
     this.peer = `127.0.0.1:${port}`
   }

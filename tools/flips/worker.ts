@@ -1,8 +1,8 @@
 import { rmSync } from 'node:fs'
 import { SeededRandom } from '@cordillera/base'
-import { flipInCluster, prepareCluster } from './cluster.js'
-import { flipInDatabase, prepareDatabase } from './database.js'
-import type { Failure, Outcome } from './trial.js'
+import { flipInCluster, prepareCluster } from './cluster.ts'
+import { flipInDatabase, prepareDatabase } from './database.ts'
+import type { Failure, Outcome } from './trial.ts'
 
 /** Runs the jobs of `run.ts`, one at a time. It is a process because LevelDB may crash it. */
 

@@ -5,10 +5,10 @@ import { basename, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import type { JsonTestResults } from 'vitest/node'
-import { ROOT } from '../paths.js'
-import type { SeedResult } from '../sim.js'
-import type { Mutant } from './mutant.js'
-import { mutants } from './mutants.js'
+import { ROOT } from '../paths.ts'
+import type { SeedResult } from '../sim.ts'
+import type { Mutant } from './mutant.ts'
+import { mutants } from './mutants.ts'
 
 /**
  * `npm run bug-bank` plants each mutant in a copy of the repository and prints the test that catches
@@ -75,10 +75,10 @@ function catchBySeeds() {
 
 /** Copies the sources and links the installed dependencies. */
 function copyRepository() {
-  // Tests need no build. The simulator's command is in `dist`, and built packages save time.
+  // Tests need no build. The simulator does, and the built packages save it time.
   const skipped = ['node_modules', '.turbo', ...(bySeeds ? [] : ['dist'])]
   const filter = (path: string) => !skipped.includes(basename(path))
-  for (const name of ['packages', 'tools', 'dist'])
+  for (const name of ['packages', 'tools'])
     cpSync(join(root, name), join(copy, name), { recursive: true, preserveTimestamps: true, filter })
   for (const name of ['package.json', 'tsconfig.json']) cpSync(join(root, name), join(copy, name))
   const modules = join(copy, 'node_modules')
@@ -157,7 +157,7 @@ function runTests(paths: string[], titles: string[]) {
 
 /** Returns the first failing seed and its violation. */
 function simulate(profile: string, seeds: string) {
-  const args = ['dist/tools/sim.js', '--profile', profile, '--seeds', seeds, '--json', '--until-failure']
+  const args = ['tools/sim.ts', '--profile', profile, '--seeds', seeds, '--json', '--until-failure']
   const { stdout, status, signal, stderr } = spawnSync(process.execPath, args, {
     cwd: copy,
     encoding: 'utf8',

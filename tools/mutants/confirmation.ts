@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const test = 'packages/replicas/src/reads/leadership-confirmer'
 const stale = { row: '11: a deposed leader serves reads', test }

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const file = 'packages/node/src/clients/confirming-sender.ts'
 const test = 'packages/node/src/clients/confirming-sender'

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 /** Bugs planted in the containment of faults. */
 export const containmentMutants: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const UNIT = 'packages/coordination/'
 const MODIFY = 'packages/ranges/src/apply/apply-modify'

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const ROUTER = 'packages/router/src/'
 const APPLY = 'packages/ranges/src/apply/apply-transaction.ts'

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 /** Bugs planted in the dedup table and idempotency records. */
 export const dedupMutants: readonly Mutant[] = [

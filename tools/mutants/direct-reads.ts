@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const test = 'packages/simulation-tests/src/scenarios/direct-reads'
 const inReader = { file: 'packages/replicas/src/reads/sync-local-reader.ts', test }

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const SCENARIOS = 'packages/simulation-tests/src/scenarios/etcd-kv'
 

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const onNode = {
   file: 'packages/replicas/src/reads/multi-range-get-handler.ts',

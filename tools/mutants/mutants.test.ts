@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { readRepository } from '../checks/repository.js'
-import { mutants } from './mutants.js'
+import { readRepository } from '../checks/repository.ts'
+import { mutants } from './mutants.ts'
 
 // The bug bank is slow. These tests quickly find mutants that no longer match the sources.
 

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 /** Bugs planted in placement and operators. */
 export const placementMutants: readonly Mutant[] = [

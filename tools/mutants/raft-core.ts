@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 /** Bugs planted in `raft-core`. See `mutants.ts` for the format. */
 export const raftCoreMutants: readonly Mutant[] = [

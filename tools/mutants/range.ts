@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 /** Bugs planted in snapshots, splits, merges, moves and recovery. */
 export const rangeMutants: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 /**
  * Bugs that the simulator once found. Each names a test that reaches the bug without a lucky seed.

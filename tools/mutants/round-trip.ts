@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const spares = { file: 'packages/replicas/src/write-proposer.ts', test: 'packages/replicas/src/write-proposer' }
 const client = {

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const STATE = 'packages/storage/src/state'
 const test = `${STATE}/row-cache`

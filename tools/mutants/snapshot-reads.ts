@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const handler = 'packages/replicas/src/reads/replica-read-handler.ts'
 const proposals = 'packages/replicas/src/pending-proposals.ts'

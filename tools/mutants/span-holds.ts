@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const refused = {
   row: 'rule: a read below the safe point of any of its keys is refused',

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const row = 'rule: a stale read has every write from before its bound'
 const file = 'packages/replicas/src/reads/replica-read-handler.ts'

@@ -1,4 +1,4 @@
-import type { Mutant } from './mutant.js'
+import type { Mutant } from './mutant.ts'
 
 const waits = {
   row: 'rule: a get waits for the writes of its key (timestamp rules 4 and 6)',

@@ -2,7 +2,7 @@ import { spawn, spawnSync } from 'node:child_process'
 import { closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, statfsSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { NodeProcess } from '../local-cluster.js'
+import type { NodeProcess } from '../local-cluster.ts'
 
 /** Injects disk faults into unmodified processes, using `strace` and small file systems. */
 
@@ -61,10 +61,10 @@ function attach(pid: number, options: readonly string[]) {
 
 /** A small tmpfs mounted at `path`. */
 export class SmallDisk {
-  constructor(
-    readonly path: string,
-    mebibytes: number,
-  ) {
+  readonly path: string
+
+  constructor(path: string, mebibytes: number) {
+    this.path = path
     mkdirSync(path, { recursive: true })
     const mounted = spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${mebibytes}m,mode=0750`, 'tmpfs', path])
     if (mounted.status !== 0) throw new Error(String(mounted.stderr).trim() || 'mount is not installed')

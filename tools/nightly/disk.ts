@@ -5,13 +5,13 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { ClusterInfo } from '@cordillera/api'
 import { keyAtFraction } from '@cordillera/ranges'
-import { LocalCluster, type NodeProcess } from '../local-cluster.js'
-import { injectIntoLog, SmallDisk, whyNoTracing } from './disk-faults.js'
+import { LocalCluster, type NodeProcess } from '../local-cluster.ts'
+import { injectIntoLog, SmallDisk, whyNoTracing } from './disk-faults.ts'
 
 /**
  * Tests the disk failures of test/CATALOGUE.md (22 to 24) on real processes.
  *
- * Usage, after a build: `node dist/tools/nightly/disk.js [NUMBER…] [--strict]`
+ * Usage, after a build: `node tools/nightly/disk.ts [NUMBER…] [--strict]`
  *
  * A test that cannot run on this machine is skipped with a reason. `--strict` makes that a failure.
  */
@@ -34,14 +34,15 @@ interface TrialOptions {
 
 /** A cluster, and a client that remembers its acknowledged writes. */
 class DiskFaultTrial {
+  readonly cluster: LocalCluster
+  readonly disks: readonly SmallDisk[]
   readonly nodes: NodeProcess[]
   readonly acknowledged = new Map<string, string>()
   written = 0
 
-  constructor(
-    readonly cluster: LocalCluster,
-    readonly disks: readonly SmallDisk[],
-  ) {
+  constructor(cluster: LocalCluster, disks: readonly SmallDisk[]) {
+    this.cluster = cluster
+    this.disks = disks
     this.nodes = cluster.nodes
   }
 

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Etcd3, type IKeyValue } from 'etcd3'
-import { LocalCluster } from '../local-cluster.js'
+import { LocalCluster } from '../local-cluster.ts'
 
 /**
  * Loads one node through the etcd API with more than the 8 GB that etcd advises. Then it restarts

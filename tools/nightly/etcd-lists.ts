@@ -7,8 +7,8 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Etcd3, type IKeyValue } from 'etcd3'
-import { LocalCluster } from '../local-cluster.js'
-import { anonymousBytes, createMemoryGroup, removeMemoryGroup } from '../memory-group.js'
+import { LocalCluster } from '../local-cluster.ts'
+import { anonymousBytes, createMemoryGroup, removeMemoryGroup } from '../memory-group.ts'
 
 /**
  * Lists 1 GiB in one answer from a node in a control group of 1 GiB, over gRPC and as JSON. The

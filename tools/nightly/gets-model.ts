@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { ROOT } from '../paths.js'
+import { ROOT } from '../paths.ts'
 
 /**
  * Checks every state of the model of gets in a few small settings. In each setting, it also removes

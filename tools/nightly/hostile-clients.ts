@@ -18,15 +18,15 @@ import { type ConnectOptions, type Cordillera, connect } from 'cordillera'
 import type { Backend } from '#cordillera/library/backend.js'
 import { startClient } from '#cordillera/library/connect.js'
 import { PeerLink } from '#rpc/peer-link.js'
-import { LocalCluster, type NodeProcess } from '../local-cluster.js'
-import { anonymousBytes, createMemoryGroup, removeMemoryGroup } from '../memory-group.js'
+import { LocalCluster, type NodeProcess } from '../local-cluster.ts'
+import { anonymousBytes, createMemoryGroup, removeMemoryGroup } from '../memory-group.ts'
 
 /**
  * Runs three nodes in control groups of 512 MiB, and sends them the worst that clients can send.
  * Fails if a node ends, if a well-behaved user is not served for 30 seconds, or if an attack never
  * gets an answer that shows it reached a node. Needs root.
  *
- * Usage, after a build: `node dist/tools/nightly/hostile-clients.js [--seconds 600] [--only A,B]`
+ * Usage, after a build: `node tools/nightly/hostile-clients.ts [--seconds 600] [--only A,B]`
  */
 const MIB = 2 ** 20
 const LIMIT_BYTES = 512 * MIB

@@ -10,7 +10,7 @@ import { BINARIES, checkedBinary, type Edit, type Image, stockPath } from '../bu
  * Checks the edits of LevelDB's binaries with tools that we did not write, also for systems that
  * cannot run here. Needs Debian's `llvm`, and `sigtool` from conda-forge.
  *
- * After a build: `node dist/tools/nightly/inspect-binaries.js`
+ * After a build: `node tools/nightly/inspect-binaries.ts`
  */
 const scratch = mkdtempSync(join(tmpdir(), 'cordillera-inspect-'))
 after(() => rmSync(scratch, { recursive: true, force: true }))

@@ -4,21 +4,21 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { ROOT } from '../paths.js'
-import { fetchNode, Wine } from './other-systems.js'
+import { ROOT } from '../paths.ts'
+import { fetchNode, Wine } from './other-systems.ts'
 
 /**
  * Runs `test/laptops/checks.ts` on the built package. On Linux, it uses Node.js for Windows under
  * Wine, unless `--native` is given. Other systems run the checks themselves.
  *
- * After a build: `node dist/tools/nightly/laptops.js [--native] [--node 26] [--only PATTERN]`
+ * After a build: `node tools/nightly/laptops.ts [--native] [--node 26] [--only PATTERN]`
  */
 const { values: flags } = parseArgs({
   options: { native: { type: 'boolean' }, node: { type: 'string', default: '26' }, only: { type: 'string' } },
 })
 const root = fileURLToPath(ROOT)
 const filter = flags.only === undefined ? [] : [`--test-name-pattern=${flags.only}`]
-const args = ['--test-reporter=spec', ...filter, 'dist/test/laptops/checks.js']
+const args = ['--test-reporter=spec', ...filter, 'test/laptops/checks.ts']
 
 process.exitCode = flags.native || process.platform !== 'linux' ? runNatively() : runUnderWine()
 

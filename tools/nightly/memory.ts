@@ -9,7 +9,7 @@ import { open } from 'cordillera'
  * Checks that memory does not grow with the data. Writes ten million entries through `open()`, and
  * measures the live buffers after each million. A million takes about a minute on two cores.
  *
- * Usage, after a build: `node dist/tools/nightly/memory.js [MILLIONS]`
+ * Usage, after a build: `node tools/nightly/memory.ts [MILLIONS]`
  */
 const BUFFERS_MIB_MAX = 200
 const BATCH = 500

@@ -3,8 +3,8 @@ import { readFileSync } from 'node:fs'
 import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { createSecureContext } from 'node:tls'
-import { createCerts, NodeProcess, tlsOptions } from '../local-cluster.js'
-import { SoakCluster } from '../soak/cluster.js'
+import { createCerts, NodeProcess, tlsOptions } from '../local-cluster.ts'
+import { SoakCluster } from '../soak/cluster.ts'
 
 export interface Host {
   name: string

@@ -13,18 +13,18 @@ import { PeerLinks } from '@cordillera/rpc'
 import { sample } from '@cordillera/simulator'
 import type { Cordillera } from 'cordillera'
 import { connect } from '#cordillera/library/connect.js'
-import type { NodeProcess } from '../local-cluster.js'
-import { type CodedError, until, within } from '../soak/cluster.js'
-import { HistoryChecker } from '../soak/history-checker.js'
-import { SKIPPED } from '../soak/outcome-counter.js'
-import { dataWorkloads, OUTAGE, placementWorkloads, snapshotOf, type Workload } from '../soak/workloads.js'
-import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.js'
+import type { NodeProcess } from '../local-cluster.ts'
+import { type CodedError, until, within } from '../soak/cluster.ts'
+import { HistoryChecker } from '../soak/history-checker.ts'
+import { SKIPPED } from '../soak/outcome-counter.ts'
+import { dataWorkloads, OUTAGE, placementWorkloads, snapshotOf, type Workload } from '../soak/workloads.ts'
+import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.ts'
 
 /**
  * Runs the soak's workloads and checkers on five nodes that have a network namespace each, while
  * the kernel drops and delays their packets. Needs root, iproute2 and nftables.
  *
- * After a build: `node dist/tools/nightly/network.js [--seconds 30] [--seed N] [--only tls|plain]`
+ * After a build: `node tools/nightly/network.ts [--seconds 30] [--seed N] [--only tls|plain]`
  */
 const { values: flags } = parseArgs({
   options: {

@@ -6,20 +6,19 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import type { FlipReport } from '../../test/support/flip-table-bits.js'
+import type { FlipReport } from '../../test/support/flip-table-bits.ts'
 import { BINARIES, checkedBinary, stockPath } from '../build/leveldb-edits.mjs'
-import { compiled } from '../paths.js'
-import { fetchNode, Wine } from './other-systems.js'
+import { fetchNode, Wine } from './other-systems.ts'
 
 /**
  * Runs each edited binary of LevelDB that Linux on x64 can load, and flips every bit of a table
  * under it. As a control, the stock binary must misread a flipped key. The nightly workflow lists
  * the packages that this needs.
  *
- * After a build: `node dist/tools/nightly/run-binaries.js [--step BITS]`
+ * After a build: `node tools/nightly/run-binaries.ts [--step BITS]`
  */
 const { values: flags } = parseArgs({ options: { step: { type: 'string', default: '1' } } })
-const PROGRAM = fileURLToPath(compiled('test/support/flip-table-bits.ts'))
+const PROGRAM = fileURLToPath(new URL('../../test/support/flip-table-bits.ts', import.meta.url))
 /** Reads the lock file of an open database, and tries to open that again by another path. */
 const LOCK_PROGRAM = `
   const { readdirSync, readFileSync } = require('node:fs')

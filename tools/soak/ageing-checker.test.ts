@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { AgeingChecker, type Page, PREFIXES } from './ageing-checker.js'
+import { AgeingChecker, type Page, PREFIXES } from './ageing-checker.ts'
 
 const { queue, cache, series } = PREFIXES
 const TTL = 100

@@ -2,11 +2,11 @@ import { randomUUID } from 'node:crypto'
 import type { RangesPage, ReplicasBody, TransferLeaderBody } from '@cordillera/api'
 import { oneOf } from '@cordillera/simulator'
 import type { TimeToLive } from 'cordillera'
-import type { NodeProcess } from '../local-cluster.js'
-import { PREFIXES } from './ageing-checker.js'
-import { type OperatorAnswer, type SoakCluster, until } from './cluster.js'
-import { TTL_MS } from './history-checker.js'
-import { paddingOf, snapshotOf, versionOf, WAIT, type Workload, type World } from './workloads.js'
+import type { NodeProcess } from '../local-cluster.ts'
+import { PREFIXES } from './ageing-checker.ts'
+import { type OperatorAnswer, type SoakCluster, until } from './cluster.ts'
+import { TTL_MS } from './history-checker.ts'
+import { paddingOf, snapshotOf, versionOf, WAIT, type Workload, type World } from './workloads.ts'
 
 /**
  * Each workload writes one batch a second. If its dead entries stayed, they would take about

@@ -6,9 +6,9 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { createSecureContext } from 'node:tls'
 import type { HashesSchema, Info, NodesSchema, OperatorAnswerSchema } from '@cordillera/api'
 import type { ErrorCode } from 'cordillera'
-import { type FetchOptions, LocalCluster, type NodeProcess, tlsOptions } from '../local-cluster.js'
-import { createMemoryGroup } from '../memory-group.js'
-import type { SKIPPED } from './outcome-counter.js'
+import { type FetchOptions, LocalCluster, type NodeProcess, tlsOptions } from '../local-cluster.ts'
+import { createMemoryGroup } from '../memory-group.ts'
+import type { SKIPPED } from './outcome-counter.ts'
 
 const LIMIT_BYTES = 2 ** 30
 /** Nothing has to be fast. The soak only gives up on something that takes this long. */

@@ -15,9 +15,9 @@ import {
 } from '@cordillera/etcd'
 import { oneOf } from '@cordillera/simulator'
 import { Client, credentials, type ServiceError, status } from '@grpc/grpc-js'
-import { tlsOptions } from '../local-cluster.js'
-import { type Code, type CodedError, codedError, until } from './cluster.js'
-import type { Workload, World } from './workloads.js'
+import { tlsOptions } from '../local-cluster.ts'
+import { type Code, type CodedError, codedError, until } from './cluster.ts'
+import type { Workload, World } from './workloads.ts'
 
 const KEYS = ['a', 'z']
 const ALL_KEYS = { key: Buffer.of(0), rangeEnd: Buffer.of(0) }

@@ -1,9 +1,9 @@
 import { execFileSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { NodeProcess } from '../local-cluster.js'
-import { gidOf, type OnViolation, type OperatorAnswer, type SoakCluster, until } from './cluster.js'
-import type { BackupFollowProcess } from './observers.js'
+import type { NodeProcess } from '../local-cluster.ts'
+import { gidOf, type OnViolation, type OperatorAnswer, type SoakCluster, until } from './cluster.ts'
+import type { BackupFollowProcess } from './observers.ts'
 
 interface FaultOptions {
   cluster: SoakCluster

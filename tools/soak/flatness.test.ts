@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { judgeFlatness, MEASURES, type Sample } from './flatness.js'
+import { judgeFlatness, MEASURES, type Sample } from './flatness.ts'
 
 /** Every measure fills up for 20 minutes, and then is a sawtooth. The disk may also leak. */
 function samplesOf({ minutes = 60, logMiBPerMinute = 13, leakMiBPerMinute = 0 }) {

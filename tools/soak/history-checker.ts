@@ -2,8 +2,8 @@ import type { Changes, KeyedEntry } from 'cordillera'
 import { checkLinearizable } from '#simulation-tests/checkers/linearizability.js'
 import { checkTransactions, type RecordedTransaction } from '#simulation-tests/checkers/transaction-checker.js'
 import { checkWatches } from '#simulation-tests/checkers/watch-checker.js'
-import { AgeingChecker } from './ageing-checker.js'
-import type { CodedError } from './cluster.js'
+import { AgeingChecker } from './ageing-checker.ts'
+import type { CodedError } from './cluster.ts'
 
 export type FeedItem = Changes<string, Buffer>
 type Model = Map<string, { value: Buffer; version: number }>

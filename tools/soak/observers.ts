@@ -11,11 +11,11 @@ import type { FollowEvent } from '@cordillera/backup'
 import { oneOf } from '@cordillera/simulator'
 import { open, restore } from 'cordillera'
 import type { Browser, Page } from 'playwright-core'
-import { launchChromium } from '../chromium.js'
-import { bin, type NodeProcess } from '../local-cluster.js'
-import { until, within } from './cluster.js'
-import { type FeedItem, type HistoryChecker, hasTtl, textOf } from './history-checker.js'
-import type { World } from './workloads.js'
+import { launchChromium } from '../chromium.ts'
+import { bin, type NodeProcess } from '../local-cluster.ts'
+import { until, within } from './cluster.ts'
+import { type FeedItem, type HistoryChecker, hasTtl, textOf } from './history-checker.ts'
+import type { World } from './workloads.ts'
 
 type WatchLine = Info<typeof WatchLineSchema>
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { OutcomeCounter, SKIPPED } from './outcome-counter.js'
+import { OutcomeCounter, SKIPPED } from './outcome-counter.ts'
 
 test('a tally counts skipped steps apart, and failures by their code', () => {
   const tally = new OutcomeCounter()

@@ -3,6 +3,7 @@ export const SKIPPED = 'NOT_NOW'
 
 /** Counts the outcomes of a workload or observer. */
 export class OutcomeCounter {
+  readonly isRare: boolean
   successes = 0
   skipped = 0
   /** The number of failures for each code. */
@@ -13,7 +14,9 @@ export class OutcomeCounter {
   lastMs = 0
   lastError = 'none'
 
-  constructor(readonly isRare = false) {}
+  constructor(isRare = false) {
+    this.isRare = isRare
+  }
 
   onSuccess() {
     this.successes++

@@ -4,7 +4,7 @@ import type { Random } from '@cordillera/base'
 import { oneOf, sample } from '@cordillera/simulator'
 import type { Cordillera, Lock, TimeToLive, Transaction, WhileLocked } from 'cordillera'
 import type { DatabaseSnapshot } from '#database/store/database-snapshot.js'
-import type { NodeProcess } from '../local-cluster.js'
+import type { NodeProcess } from '../local-cluster.ts'
 import {
   type AskOptions,
   type Code,
@@ -14,9 +14,9 @@ import {
   type OperatorAnswer,
   type SoakCluster,
   until,
-} from './cluster.js'
-import { type HistoryChecker, keyOf, numbersOf, TTL_MS, type Write } from './history-checker.js'
-import { SKIPPED } from './outcome-counter.js'
+} from './cluster.ts'
+import { type HistoryChecker, keyOf, numbersOf, TTL_MS, type Write } from './history-checker.ts'
+import { SKIPPED } from './outcome-counter.ts'
 
 /** The parts of a run that its workloads and observers share. */
 export interface World {

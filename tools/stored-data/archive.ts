@@ -2,7 +2,7 @@ import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'n
 import { dirname, join, sep } from 'node:path'
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib'
 import { packTar, type TarEntry, unpackTar } from 'modern-tar'
-import { ROOT } from '../paths.js'
+import { ROOT } from '../paths.ts'
 
 /** Holds `VERSION.tar.br` for each release. Unlike gzip, Brotli leaves nothing of the logs' zeros. */
 export const ARCHIVES = new URL('test/testdata/', ROOT)

@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import type { Cordillera } from 'cordillera'
-import type { NodeProcess } from '../local-cluster.js'
+import type { NodeProcess } from '../local-cluster.ts'
 
 /** Key and value are in base64url. */
 export interface Entry {

@@ -4,12 +4,12 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:f
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
-import { eventually } from '../../test/support/eventually.js'
-import { freePorts, NodeProcess } from '../local-cluster.js'
-import { ROOT } from '../paths.js'
-import { type AdapterModules, openAdapters } from './adapters.js'
-import { FEATURE_ARCHIVES, readFolder, writeArchive } from './archive.js'
-import type { ConfigMoment } from './contents.js'
+import { eventually } from '../../test/support/eventually.ts'
+import { freePorts, NodeProcess } from '../local-cluster.ts'
+import { ROOT } from '../paths.ts'
+import { type AdapterModules, openAdapters } from './adapters.ts'
+import { FEATURE_ARCHIVES, readFolder, writeArchive } from './archive.ts'
+import type { ConfigMoment } from './contents.ts'
 
 /**
  * `npm run record-features -- [CHECKOUT]` lets a built checkout write one small archive for each

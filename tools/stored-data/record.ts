@@ -7,10 +7,10 @@ import { join, resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import type * as Timestamps from '@cordillera/timestamps'
 import type * as Library from 'cordillera'
-import { eventually } from '../../test/support/eventually.js'
-import { LocalCluster, NodeProcess } from '../local-cluster.js'
-import { compiled, ROOT } from '../paths.js'
-import { ARCHIVES, readFolder, writeArchive, writeFiles } from './archive.js'
+import { eventually } from '../../test/support/eventually.ts'
+import { LocalCluster, NodeProcess } from '../local-cluster.ts'
+import { ROOT } from '../paths.ts'
+import { ARCHIVES, readFolder, writeArchive, writeFiles } from './archive.ts'
 import {
   callEtcd,
   type Entry,
@@ -21,8 +21,8 @@ import {
   readEtcd,
   runCommand,
   SETTINGS,
-} from './contents.js'
-import { findStoredRecords, oracleFields } from './stored-records.js'
+} from './contents.ts'
+import { findStoredRecords, oracleFields } from './stored-records.ts'
 
 /**
  * `npm run record-data -- [CHECKOUT]` lets a built checkout write the data of its release, for
@@ -54,7 +54,7 @@ function keep(folder: string): void {
 }
 
 function startWriter(mode: string, location: string) {
-  const writer = fork(compiled('tools/stored-data/writer.ts'), [libraryUrl, mode, location])
+  const writer = fork(new URL('writer.ts', import.meta.url), [libraryUrl, mode, location])
   children.push(writer)
   const ended = once(writer, 'exit').then(([code, signal]) =>
     assert.equal(code ?? signal, mode === 'closed' ? 0 : 'SIGKILL', 'the writer has failed'),

@@ -4,10 +4,10 @@ import { readdirSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import type * as Library from 'cordillera'
-import { eventually } from '../../test/support/eventually.js'
-import { KEYSPACES, type OpenKeyspace } from './contents.js'
+import { eventually } from '../../test/support/eventually.ts'
+import { KEYSPACES, type OpenKeyspace } from './contents.ts'
 
-/** `writer.js LIBRARY_URL closed|killed|cluster|deaf LOCATION` is the application in `record.ts`. */
+/** `writer.ts LIBRARY_URL closed|killed|cluster|deaf LOCATION` is the application in `record.ts`. */
 const [libraryUrl, mode, location] = process.argv.slice(2) as [string, string, string]
 const { open, connect }: typeof Library = await import(libraryUrl)
 

@@ -1,4 +1,4 @@
-import config from './process.config.js'
+import config from './process.config.ts'
 
 /** Tests that drive the console in Chromium, against real nodes. */
 export default { ...config, test: { ...config.test, projects: undefined, include: ['test/browser/*.test.ts'] } }

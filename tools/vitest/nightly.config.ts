@@ -1,4 +1,4 @@
-import config from './process.config.js'
+import config from './process.config.ts'
 
 const { projects, ...test } = config.test!
 

@@ -1,8 +1,8 @@
 import { availableParallelism } from 'node:os'
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitest/config'
-import { SlowestFirstSequencer } from './slowest-first.js'
-import { TAGS } from './tags.js'
+import { SlowestFirstSequencer } from './slowest-first.ts'
+import { TAGS } from './tags.ts'
 
 /** `npm test` runs these. */
 const BASIC = ['test/{abstract-level,api-lifecycle,damaged-block,kills,sim,stored-bytes,stored-data}.test.ts']

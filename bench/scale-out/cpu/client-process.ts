@@ -1,6 +1,6 @@
 import { connect } from 'cordillera'
-import { serveJobs } from '../../support/job-process.js'
-import { type Load, preload, type Store, startClientLoad } from '../loads.js'
+import { serveJobs } from '../../support/job-process.ts'
+import { type Load, preload, type Store, startClientLoad } from '../loads.ts'
 
 /** Sends the load. The same process serves all clusters, so it is equally warm for each. */
 const databases = new Map<string, Store>()

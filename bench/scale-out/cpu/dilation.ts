@@ -3,8 +3,8 @@ import { randomUUID } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import type { NodeProcess } from '../../../tools/local-cluster.js'
-import { ROOT } from '../../../tools/paths.js'
+import type { NodeProcess } from '../../../tools/local-cluster.ts'
+import { ROOT } from '../../../tools/paths.ts'
 
 /**
  * Time dilation (Gupta et al., NSDI 2006). A process with a fifth of a core, whose clocks run at a

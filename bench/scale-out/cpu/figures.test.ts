@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { CPU_VERDICTS, cpuFiguresOf, type Round, type Turn } from './figures.js'
+import { CPU_VERDICTS, cpuFiguresOf, type Round, type Turn } from './figures.ts'
 
 const turn = (perSec: number, other: Partial<Turn> = {}) => ({
   perSec,

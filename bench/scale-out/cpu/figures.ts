@@ -1,6 +1,6 @@
-import { hasStoppedRising } from '../../support/rounds.js'
-import { mean } from '../../support/summary.js'
-import { FIRST_NODES } from '../cases.js'
+import { hasStoppedRising } from '../../support/rounds.ts'
+import { mean } from '../../support/summary.ts'
+import { FIRST_NODES } from '../cases.ts'
 
 export interface Turn {
   /** Successful requests, per slowed second. */

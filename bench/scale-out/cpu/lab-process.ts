@@ -1,14 +1,13 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { NodeInfo, RangesPage, RebalanceStatus } from '@cordillera/api'
-import { freePorts, NodeProcess } from '../../../tools/local-cluster.js'
-import { compiled } from '../../../tools/paths.js'
-import { JobProcess, serveJobs } from '../../support/job-process.js'
-import { FIRST_NODES } from '../cases.js'
-import { inLab, type LabJob } from '../lab.js'
-import type { Load } from '../loads.js'
-import type { ClientJobs } from './client-process.js'
-import { limitCpu } from './dilation.js'
-import { isWarm, type Round, type Turn } from './figures.js'
+import { freePorts, NodeProcess } from '../../../tools/local-cluster.ts'
+import { JobProcess, serveJobs } from '../../support/job-process.ts'
+import { FIRST_NODES } from '../cases.ts'
+import { inLab, type LabJob } from '../lab.ts'
+import type { Load } from '../loads.ts'
+import type { ClientJobs } from './client-process.ts'
+import { limitCpu } from './dilation.ts'
+import { isWarm, type Round, type Turn } from './figures.ts'
 
 /**
  * Grows a cluster beside its control, and then lets them take turns. This process and its children
@@ -184,7 +183,7 @@ class Cluster {
 /** The process that sends the load. It has no quota. */
 class Client {
   #plan
-  #process = JobProcess.fork<ClientJobs>(compiled('bench/scale-out/cpu/client-process.ts'))
+  #process = JobProcess.fork<ClientJobs>(new URL('client-process.ts', import.meta.url))
   #loadedNodes: NodeProcess[] = []
 
   constructor(plan: CpuPlan) {

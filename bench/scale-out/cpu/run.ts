@@ -1,15 +1,14 @@
 import { writeFileSync } from 'node:fs'
-import { compiled } from '../../../tools/paths.js'
-import { commit } from '../../support/commit.js'
-import { type Flags, namesOf } from '../../support/flags.js'
-import type { JobProcess } from '../../support/job-process.js'
-import { makeRunDirectory } from '../../support/run-directory.js'
-import { formatRows } from '../../support/summary.js'
-import { makeLogsDirectory, runInLab } from '../lab.js'
-import { percent } from '../report.js'
-import { compileSlowClock, removeCpuLimits } from './dilation.js'
-import { cpuFiguresOf } from './figures.js'
-import type { CpuJobs, CpuPlan, CpuStep } from './lab-process.js'
+import { commit } from '../../support/commit.ts'
+import { type Flags, namesOf } from '../../support/flags.ts'
+import type { JobProcess } from '../../support/job-process.ts'
+import { makeRunDirectory } from '../../support/run-directory.ts'
+import { formatRows } from '../../support/summary.ts'
+import { makeLogsDirectory, runInLab } from '../lab.ts'
+import { percent } from '../report.ts'
+import { compileSlowClock, removeCpuLimits } from './dilation.ts'
+import { cpuFiguresOf } from './figures.ts'
+import type { CpuJobs, CpuPlan, CpuStep } from './lab-process.ts'
 
 /** The puts in flight in each case. */
 const CPU_CASES = { put: 2_048, 'put-256': 256, 'put-64': 64 }
@@ -24,7 +23,7 @@ export const CPU_OPTIONS = {
   rounds: { help: 'rounds that the rates may take to stop rising', default: 8, quick: 1 },
 }
 
-const LAB_PROCESS = compiled('bench/scale-out/cpu/lab-process.ts')
+const LAB_PROCESS = new URL('lab-process.ts', import.meta.url)
 const COLUMNS = [
   ['', 'name'],
   ['ranges', 'ranges', 0],

@@ -1,10 +1,10 @@
 import { type ClientHttp2Session, connect, constants, type IncomingHttpHeaders } from 'node:http2'
 import { join } from 'node:path'
 import { encodeFrame, METHODS, type MessageType, type Method, toJson } from '@cordillera/etcd'
-import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.js'
-import { afterTest } from '../scratch.js'
-import { newAgent, outcomeOf } from './http-targets.js'
-import { answerTimeoutMs, type ExtremeValueGenerator, type Target } from './values.js'
+import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.ts'
+import { afterTest } from '../scratch.ts'
+import { newAgent, outcomeOf } from './http-targets.ts'
+import { answerTimeoutMs, type ExtremeValueGenerator, type Target } from './values.ts'
 
 /** The gRPC statuses `OK`, `UNKNOWN` and `INTERNAL`. */
 const OUTCOMES: Readonly<Record<string, string>> = { 0: 'ok', 2: 'UNKNOWN', 13: 'INTERNAL' }

@@ -1,10 +1,10 @@
 import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { createSecureContext } from 'node:tls'
-import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.js'
-import { type SendOptions, send } from '../http-client.js'
-import { afterTest } from '../scratch.js'
-import { answerTimeoutMs, type ExtremeValueGenerator, OWN_KEYS, type Target } from './values.js'
+import { type NodeProcess, tlsOptions } from '../../../tools/local-cluster.ts'
+import { type SendOptions, send } from '../http-client.ts'
+import { afterTest } from '../scratch.ts'
+import { answerTimeoutMs, type ExtremeValueGenerator, OWN_KEYS, type Target } from './values.ts'
 
 interface JsonSchema {
   readonly type?: string

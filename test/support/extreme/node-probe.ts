@@ -4,7 +4,7 @@ import { readdirSync, writeSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import type * as base from '@cordillera/base'
 import type * as rpc from '@cordillera/rpc'
-import { ROOT } from '../../../tools/paths.js'
+import { ROOT } from '../../../tools/paths.ts'
 
 // The classes come from the bundle's chunks, because an unbundled node takes seconds longer to start.
 const bundle = new URL('packages/cordillera/dist/bundle/', ROOT)

@@ -4,11 +4,11 @@ import type { CordilleraError } from '@cordillera/base'
 import { checkWriteBlock, type Descriptor, decodeDescriptor, outcomeKind, spanContains } from '@cordillera/ranges'
 import { PeerLinks, type RangeReply, type RangeRequest } from '@cordillera/rpc'
 import { vi } from 'vitest'
-import { startClient } from '../../../packages/cordillera/src/library/connect.js'
-import type { NodeProcess } from '../../../tools/local-cluster.js'
-import { eventually } from '../eventually.js'
-import { afterTest } from '../scratch.js'
-import { COMMANDS, type Context, FOR_NODES, newWrite, READS } from './range-requests.js'
+import { startClient } from '../../../packages/cordillera/src/library/connect.ts'
+import type { NodeProcess } from '../../../tools/local-cluster.ts'
+import { eventually } from '../eventually.ts'
+import { afterTest } from '../scratch.ts'
+import { COMMANDS, type Context, FOR_NODES, newWrite, READS } from './range-requests.ts'
 import {
   ANSWER_TIMEOUT_MS,
   answerTimeoutMs,
@@ -17,7 +17,7 @@ import {
   type Sent,
   STORED_PREFIX,
   type Target,
-} from './values.js'
+} from './values.ts'
 
 /** A valibot schema, as the node's probe prints it. */
 interface CallSchema {
@@ -44,16 +44,19 @@ const COMMANDS_PER_SESSION = 40
 
 /** Clients that log in as `connect()` does, and then send requests that no router would. */
 export class MaliciousClients {
+  readonly admin: Client
+  readonly user: Client
+  readonly spare: Client
   ranges: Descriptor[] = []
   readonly #leaders = new Map<number, number>()
   #isRefreshing = false
 
   /** `spare` sends the requests that cost a client its connection or its login. */
-  private constructor(
-    readonly admin: Client,
-    readonly user: Client,
-    readonly spare: Client,
-  ) {}
+  private constructor(admin: Client, user: Client, spare: Client) {
+    this.admin = admin
+    this.user = user
+    this.spare = spare
+  }
 
   static async start(node: NodeProcess, tokenPath: string): Promise<MaliciousClients> {
     const clients = new MaliciousClients(await logIn(node), await logIn(node, tokenPath), await logIn(node, tokenPath))

@@ -16,7 +16,7 @@ import {
 } from '@cordillera/ranges'
 import type { RangeRequest, WriteRequest } from '@cordillera/rpc'
 import { CLIENT_TIMESTAMPS_MAX } from '@cordillera/timestamps'
-import { type ExtremeValueGenerator, OTHERS_KEYS, OWN_KEYS, STORED_PREFIX } from './values.js'
+import { type ExtremeValueGenerator, OTHERS_KEYS, OWN_KEYS, STORED_PREFIX } from './values.ts'
 
 /** The inputs from which a request to one range is generated. */
 export interface Context {

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
-import { type FileSystem, run, SYSTEMS } from '../drive.js'
-import { nowMs } from '../recording-drive.js'
-import type { DriveFaultTrial } from '../trial.js'
+import { type FileSystem, run, SYSTEMS } from '../drive.ts'
+import { nowMs } from '../recording-drive.ts'
+import type { DriveFaultTrial } from '../trial.ts'
 
 /**
  * Tests the instrument itself, with plain `classic-level`. A cut must lose puts without `sync`, and

@@ -1,5 +1,5 @@
-import type { DriveFaultTrial } from '../trial.js'
-import embedded from './embedded.js'
+import type { DriveFaultTrial } from '../trial.ts'
+import embedded from './embedded.ts'
 
 /** The same life and cuts as in embedded.ts, for a database with `sync: false`. */
 export default (trial: DriveFaultTrial) => embedded(trial, { sync: false })

@@ -1,16 +1,15 @@
-import '../slow-clock.js'
+import '../slow-clock.ts'
 import { spawnSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { open, restore } from 'cordillera'
-import { compiled } from '../../paths.js'
-import { type Drive, SYSTEMS } from '../drive.js'
-import { expectNewVersion, judgeDatabase } from '../judge.js'
-import { EventJournal, type JournalEvent } from '../load.js'
-import { nowMs } from '../recording-drive.js'
-import type { DriveFaultTrial } from '../trial.js'
-import type { WriterOptions, WriterPlan } from '../writer.js'
+import { type Drive, SYSTEMS } from '../drive.ts'
+import { expectNewVersion, judgeDatabase } from '../judge.ts'
+import { EventJournal, type JournalEvent } from '../load.ts'
+import { nowMs } from '../recording-drive.ts'
+import type { DriveFaultTrial } from '../trial.ts'
+import type { WriterOptions, WriterPlan } from '../writer.ts'
 
 /**
  * Records the life of a standalone database on each file system, and cuts the power at many moments
@@ -26,7 +25,7 @@ const LIFE: WriterPlan[] = [
   { loadMs: 300 },
 ]
 const LANES_PER_WRITER = 3
-const WRITER = fileURLToPath(compiled('tools/drives/writer.ts'))
+const WRITER = fileURLToPath(new URL('../writer.ts', import.meta.url))
 const WRITER_TIMEOUT_MS = 180_000
 /** The cuts take these phases in turn. */
 const PHASES = ['load', 'backup', 'opening', 'split', 'load', 'compaction', 'backup', 'close']

@@ -3,12 +3,12 @@ import { constants } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { open } from 'cordillera'
-import { type CodedError, within } from '../../soak/cluster.js'
-import { type Drive, run } from '../drive.js'
-import { judgeDatabase } from '../judge.js'
-import { type Database, EventJournal, type JournalEvent, WriteLoad } from '../load.js'
-import { nowMs } from '../recording-drive.js'
-import type { DriveFaultTrial, Evidence } from '../trial.js'
+import { type CodedError, within } from '../../soak/cluster.ts'
+import { type Drive, run } from '../drive.ts'
+import { judgeDatabase } from '../judge.ts'
+import { type Database, EventJournal, type JournalEvent, WriteLoad } from '../load.ts'
+import { nowMs } from '../recording-drive.ts'
+import type { DriveFaultTrial, Evidence } from '../trial.ts'
 
 /**
  * The drive fails one write, and then works again. The application reopens its database if it has
@@ -66,6 +66,8 @@ export default async function writeErrors(trial: DriveFaultTrial) {
 
 /** Writes all the time, and opens its database again whenever a write has failed. */
 class ReopeningWriter {
+  readonly root: string
+  readonly losesCache: boolean
   journal = new EventJournal()
   /** True once the file system has given up, which only a remount mends. */
   hasLostFileSystem = false
@@ -75,10 +77,10 @@ class ReopeningWriter {
   #isOpen = false
 
   /** With `losesCache`, the kernel forgets the cached files before each opening. */
-  constructor(
-    readonly root: string,
-    readonly losesCache: boolean,
-  ) {}
+  constructor(root: string, losesCache: boolean) {
+    this.root = root
+    this.losesCache = losesCache
+  }
 
   get #acknowledged() {
     return this.#loads.reduce((sum, { acknowledged }) => sum + acknowledged, 0)

@@ -1,7 +1,7 @@
-import crypto = require('node:crypto')
-import path = require('node:path')
-import classic = require('classic-level')
-import cordillera = require('cordillera')
+import { hash } from 'node:crypto'
+import { resolve } from 'node:path'
+import { ClassicLevel } from 'classic-level'
+import * as cordillera from 'cordillera'
 
 /** Stands in for the `level` package. `LEVEL_TARGET` is a shared directory or a peer address. */
 const { LEVEL_MODE, LEVEL_TARGET } = process.env
@@ -12,15 +12,13 @@ const inKeyspaces = (create: (target: string, options: { keyspace: string }) => 
     construct: (_, [location, options]: [string, object?]) =>
       create(LEVEL_TARGET!, {
         ...options,
-        keyspace: crypto.createHash('sha1').update(path.resolve(location)).digest('hex'),
+        keyspace: hash('sha1', resolve(location)),
       }),
   })
 
-const Level = {
-  'classic-level': classic.ClassicLevel,
+export const Level = {
+  'classic-level': ClassicLevel,
   'open()': cordillera.Level,
   'second process': inKeyspaces(cordillera.open),
   'connect()': inKeyspaces(cordillera.connect),
 }[LEVEL_MODE!]
-
-export = { Level }
