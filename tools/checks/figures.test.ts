@@ -58,9 +58,20 @@ test('a rate is bold exactly if it won every round of two runs', () => {
   }
 })
 
-test("the README's table quotes the page of results", () => {
-  const measured = rowsOf(sectionOf(RESULTS, 'Against PostgreSQL')).map((row) => row.slice(0, 3))
-  expect(measured).toEqual(expect.arrayContaining(rowsOf(sectionOf('README.md', 'How fast it is'))))
+test("the README's tables quote the page of results", () => {
+  const tables = sectionOf('README.md', 'How fast it is').match(/(?:^\|.*\n)+/gm)!
+  const sources = ['Beside `lmdb` and SQLite', 'Against PostgreSQL']
+  expect(tables).toHaveLength(sources.length)
+  for (const [i, source] of sources.entries()) {
+    const quoted = rowsOf(tables[i]!)
+    const measured = rowsOf(sectionOf(RESULTS, source)).map((row) => row.slice(0, quoted[0]!.length))
+    expect(measured, source).toEqual(expect.arrayContaining(quoted))
+  }
+})
+
+test('the README quotes the mean CPU time of the real programs, with both stores syncing', () => {
+  const [, , , cpu] = rowsOf(sectionOf(RESULTS, 'Real programs')).find(([name]) => name === 'geometric mean')!
+  expect(unwrapped('README.md')).toContain(` ${Number(cpu).toFixed(1)} times as much CPU time`)
 })
 
 test("the chart's caption has the conditions of its run", () => {
@@ -78,4 +89,12 @@ test('the README and the guide to scaling quote the gain in the chart', () => {
   const gain = (after.perSec / before.perSec).toFixed(1)
   for (const path of ['README.md', `${GUIDES}scaling.md`])
     expect(unwrapped(path), path).toContain(` ${gain} times the puts of three`)
+})
+
+test('the README gives the rates and the conditions behind that gain', () => {
+  const { before, after } = figuresOf(charted())
+  const { valueBytes, linksMbit } = charted().plan
+  const rates = `${Math.round(after.perSec)} instead of ${Math.round(before.perSec)} a second`
+  const conditions = `values of ${valueBytes / 1_024} KiB on links of ${linksMbit[0]} Mbit/s`
+  expect(unwrapped('README.md')).toContain(` ${rates}, with ${conditions}`)
 })
