@@ -14,8 +14,8 @@ jobs:
     outputs:
       names: ${{ steps.list.outputs.names }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with: { node-version: 26, check-latest: true, cache: npm }
       - run: npm ci
       - id: list
@@ -30,11 +30,11 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 360
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         # The part last-release builds an earlier commit. A depth of 0 fetches the whole history.
         with:
           fetch-depth: ${{ matrix.part == 'last-release' && '0' || '1' }}
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with: { node-version: 26, check-latest: true, cache: npm }
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
       - if: matrix.part == 'binaries'
@@ -70,18 +70,18 @@ jobs:
         env:
           PART: ${{ matrix.part }}
       - if: matrix.part == 'coverage'
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with: { name: coverage, path: coverage }
       # A seed replays only on the tables that it failed with.
       - if: failure() && startsWith(matrix.part, 'flips')
         run: sudo sh -c 'tar --create --gzip --file flips.tar.gz /tmp/cordillera-flips-*/prepared'
       - if: failure() && startsWith(matrix.part, 'flips')
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with: { name: '${{ matrix.part }}', path: flips.tar.gz }
       - if: failure() && matrix.part == 'drives'
         run: sudo sh -c 'tar --create --sparse --gzip --file drives.tar.gz /tmp/cordillera-failed-cut-*'
       - if: failure() && matrix.part == 'drives'
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with: { name: drives, path: drives.tar.gz }
 
   # The part of this name above uses Wine. These are the real systems.
@@ -93,8 +93,8 @@ jobs:
     runs-on: ${{ matrix.os }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with: { node-version: 26, check-latest: true, cache: npm }
       - run: npm ci
       # PowerShell would swallow the two dashes.

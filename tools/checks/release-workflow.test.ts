@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { parse } from 'yaml'
 
 interface Job {
-  steps: { uses?: string; run?: string }[]
+  steps: { uses?: string; run?: string; with?: Record<string, unknown> }[]
   needs?: string[]
   permissions?: unknown
   environment?: unknown
@@ -37,5 +37,12 @@ it('only one job may publish, and it runs nothing from the repository or its dep
 it('the published file is built from the lockfile alone', () => {
   const commands = valuesOf(jobs.pack, 'run').filter((command) => /\b(npm|npx|node|bash|curl)\b/.test(command))
   expect(commands).toEqual(['npm ci --ignore-scripts', 'npm pack --workspace cordillera'])
-  expect(JSON.stringify([jobs.pack, jobs.publish])).not.toContain('cache')
+})
+
+it('the jobs that pack and publish use no cache, which setup-node would turn on by itself', () => {
+  for (const job of [jobs.pack, jobs.publish]) {
+    expect(JSON.stringify(job).match(/[\w-]*cache/g)).toEqual(['package-manager-cache'])
+    const setup = job.steps.find(({ uses }) => uses?.startsWith('actions/setup-node@'))
+    expect(setup?.with?.['package-manager-cache']).toBe(false)
+  }
 })
