@@ -11,7 +11,7 @@ const BENCHMARKS = {
   features: 'the CPU time of every feature, through every interface',
   failover: 'how long writes wait when a node is killed or stops',
   overload: 'more writes than the cluster can handle',
-  'scale-out': 'a cluster grows under load, with a slow link or a CPU quota for each node',
+  'scale-out': 'a cluster grows under load, with a slow link for each node',
   ranges: 'the same work on 6, 2,000 and 10,000 ranges',
   builds: 'this build against other checkouts',
   results: 'every command whose figures the documents cite',

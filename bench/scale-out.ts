@@ -3,7 +3,6 @@ import { join } from 'node:path'
 import { ROOT } from '../tools/paths.ts'
 import { etcdVersion } from './etcd/etcd-cluster.ts'
 import { etcdSizesOf, FIRST_NODES, OPTIONS, type Plan, planOf } from './scale-out/cases.ts'
-import { CPU_OPTIONS, runCpuCases } from './scale-out/cpu/run.ts'
 import { type CaseRecord, figuresOf, type Step } from './scale-out/figures.ts'
 import { makeLogsDirectory, runInLab } from './scale-out/lab.ts'
 import type { LabJobs, LinksJob } from './scale-out/lab-process.ts'
@@ -16,19 +15,16 @@ import type { JobProcess } from './support/job-process.ts'
 
 /**
  * Grows a cluster under load. Each node has a slow link of its own in the network lab, so a node
- * adds capacity although all share one machine. With `--cpu`, each has a CPU quota instead. Needs
- * root and iproute2.
+ * adds capacity although all share one machine. Needs root and iproute2.
  *
  * Each case leaves a record, and `--publish` writes records into the page of results and the chart.
  */
 const PUBLISH = { publish: { help: 'write records into the page of results', default: false } }
-const CPU = { cpu: { help: 'limit CPU time instead of links; add --help for its options', default: false } }
 
 const LAB_PROCESS = new URL('scale-out/lab-process.ts', import.meta.url)
 
 if (process.argv.includes('--publish')) publish(readFlags('scale-out --publish RECORD…', PUBLISH).positionals)
-else if (process.argv.includes('--cpu')) await runCpuCases(readFlags('scale-out', { ...CPU, ...CPU_OPTIONS }))
-else await runCases(readFlags('scale-out', { ...OPTIONS, ...CPU, ...PUBLISH }))
+else await runCases(readFlags('scale-out', { ...OPTIONS, ...PUBLISH }))
 
 function publish(paths: string[]) {
   const records = [...publishedRecords(), ...paths.map((path) => JSON.parse(readFileSync(path, 'utf8')) as CaseRecord)]
@@ -52,7 +48,7 @@ async function runCases(flags: Flags<typeof OPTIONS> & { data: string }) {
 }
 
 async function runCase(plan: Plan, dataPath: string) {
-  const logsPath = makeLogsDirectory(dataPath, 'scale-out', plan.name)
+  const logsPath = makeLogsDirectory(dataPath, plan.name)
   const recordPath = `${logsPath}.json`
   const record: CaseRecord = { commit: commit(), plan, steps: [], etcd: {} }
   const save = () => writeFileSync(recordPath, JSON.stringify(record))

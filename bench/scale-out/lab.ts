@@ -14,18 +14,16 @@ const NAMESPACES = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mo
 export interface LabJob {
   directory: string
   logsPath: string
-  /** Keeps the nodes' data on tmpfs. */
-  isInMemory?: boolean
 }
 
 /** Runs `script` as the first process of a new lab, which ends when `use` has finished. */
 export async function runInLab<Jobs extends JobTable<Jobs>, Result>(
-  { script, launcher = [], dataPath }: { script: URL; launcher?: string[]; dataPath: string },
+  { script, dataPath }: { script: URL; dataPath: string },
   use: (lab: JobProcess<Jobs>, directory: string) => Promise<Result>,
 ) {
   if (process.getuid?.() !== 0) throw new Error('The lab needs namespaces. Run this as root.')
   const directory = makeRunDirectory(dataPath)
-  const lab = new JobProcess<Jobs>('unshare', [...NAMESPACES, ...launcher, process.execPath, fileURLToPath(script)])
+  const lab = new JobProcess<Jobs>('unshare', [...NAMESPACES, process.execPath, fileURLToPath(script)])
   try {
     return await use(lab, directory)
   } finally {
@@ -39,9 +37,8 @@ export function inLab<Job extends LabJob, Step, Result>(
   run: (job: Job, sendStep: (step: Step) => void) => Promise<Result>,
 ) {
   return async (job: Job, sendStep: (step: Step) => void) => {
-    const { isInMemory, directory, logsPath } = job
+    const { directory, logsPath } = job
     execFileSync('ip', ['link', 'set', 'lo', 'up'])
-    if (isInMemory) execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', directory])
     try {
       return await run(job, sendStep)
     } finally {
@@ -53,9 +50,9 @@ export function inLab<Job extends LabJob, Step, Result>(
 }
 
 /** Creates a directory that outlasts the run, and is named after its start and its case. */
-export function makeLogsDirectory(dataPath: string, benchmark: string, caseName: string) {
+export function makeLogsDirectory(dataPath: string, caseName: string) {
   const startedAt = new Date().toISOString().slice(0, 19).replaceAll(':', '')
-  const path = resolve(dataPath, benchmark, `${startedAt}-${caseName}`)
+  const path = resolve(dataPath, 'scale-out', `${startedAt}-${caseName}`)
   mkdirSync(path, { recursive: true })
   return path
 }

@@ -19,17 +19,17 @@ const NOISE_BYTES = 8 * 2 ** 20
 const PRELOAD_IN_FLIGHT = 32
 const PAUSE_AFTER_FAILURE_MS = 100
 
-export async function preload(plan: Load, store: Store, inFlight = PRELOAD_IN_FLIGHT) {
+export async function preload(plan: Load, store: Store) {
   const nextValue = valueChooser(plan)
   let next = 0
   const chain = async () => {
     while (next < plan.keyCount) await store.put(keyAt(next++, plan.keyCount), nextValue())
   }
-  await Promise.all(Array.from({ length: inFlight }, chain))
+  await Promise.all(Array.from({ length: PRELOAD_IN_FLIGHT }, chain))
 }
 
 /** Starts a closed loop. Returns a function that stops it, and waits for the requests in flight. */
-export function startClientLoad(plan: Load, store: Store, meter: Pick<Meter, 'onSuccess' | 'onFailure'>) {
+export function startClientLoad(plan: Load, store: Store, meter: Meter) {
   const [nextKey, nextValue] = [keyChooser(plan), valueChooser(plan)]
   const put = () => store.put(nextKey(), nextValue())
   const get = async () => {

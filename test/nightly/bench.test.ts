@@ -20,7 +20,6 @@ test.each([
   { args: ['failover'], row: /^stop +1 +\d/m },
   { args: ['overload'], row: /^after 0 s +\d/m },
   { args: ['scale-out', '--cases', 'put,get'], row: /(^cordillera, 6 nodes +\d[\s\S]*){2}^etcd, 6 members +\d/m },
-  { args: ['scale-out', '--cpu'], row: /^put +1 +\d/m },
   { args: ['ranges'], row: /^one node down, frames\/s +\d/m },
   { args: ['builds', checkout, '--connect', 'batch'], row: /^batch-16-client this +\d/m },
 ])('the $args.0 benchmark runs', { timeout: 300_000 }, async ({ args, row }) => {
