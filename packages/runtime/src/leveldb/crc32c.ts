@@ -6,7 +6,7 @@ const POLYNOMIAL = 0x82f63b78
 const [T0, T1, T2, T3, T4, T5, T6, T7] = makeTables() as [Table, Table, Table, Table, Table, Table, Table, Table]
 type Table = Uint32Array
 
-/** CRC-32C, the checksum of LevelDB's files. Node.js has it since 26.14. */
+/** CRC-32C, the checksum of LevelDB's files. Bun, Deno and Node.js before 26.14 lack it. */
 export const crc32c = (zlib as { crc32c?: typeof crc32cInJavaScript }).crc32c ?? crc32cInJavaScript
 
 /** Slicing by 8 reaches 1.3 GB/s. */

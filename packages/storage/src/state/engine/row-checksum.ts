@@ -5,7 +5,7 @@ import { asBuffer, CordilleraError, fnvOfKey, type Key, ScratchBuffer, writeU32 
  * Every row of the engine ends with a CRC-32 of its key and value. LevelDB may return damaged rows
  * without an error. The key is included because a valid value could appear under the wrong key.
  *
- * Node.js 26.1 lacks LevelDB's CRC-32C, and a JavaScript version is slower. Checksums inside the
+ * Every supported runtime has CRC-32 natively, unlike LevelDB's CRC-32C. Checksums inside the
  * encodings would complicate three formats, and miss the expiry index.
  */
 const CHECKSUM_BYTES = 4
