@@ -130,7 +130,7 @@ export const rowCacheMutants: readonly Mutant[] = [
     name: 'row-cache-answers-backups',
     row: 'rule: backups read the files',
     file: `${STATE}/row-cache/cached-scan.ts`,
-    find: ' || isBackground || isVerified',
+    find: ' || isBackground',
     put: '',
     test,
     title: 'neither fills',

@@ -207,17 +207,15 @@ export interface ScanOptions {
   readonly at?: Version | undefined
   readonly values: boolean
   readonly isBackground?: boolean
-  /** See `ScanPlan.isVerified`. */
-  readonly isVerified?: boolean
   onSnapshot?(version: Version): void
 }
 
 export async function scanPage(store: SourceStore, bounds: ScanBounds, options: ScanOptions): Promise<ScanPage> {
-  const { at, isBackground = false, isVerified = false } = options
-  if (at !== undefined) return store.scan({ at, isBackground, isVerified, ...bounds })
+  const { at, isBackground = false } = options
+  if (at !== undefined) return store.scan({ at, isBackground, ...bounds })
   const snapshot = await store.openSnapshot()
   options.onSnapshot?.(snapshot.version)
-  return store.scan({ at: snapshot.version, isBackground, isVerified, ...bounds }).finally(() => snapshot.close())
+  return store.scan({ at: snapshot.version, isBackground, ...bounds }).finally(() => snapshot.close())
 }
 
 /** Yields the entries of a span in pages that are not empty. It reads one page ahead. */

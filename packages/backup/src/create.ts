@@ -298,7 +298,7 @@ class BackupChunkWriter {
         snapshot = { version, close: () => {} }
       }
       this.#estimate.begin(spansOf(part))
-      const scan = { at: isBase ? undefined : version, values: true, isBackground: true, isVerified: true, onSnapshot }
+      const scan = { at: isBase ? undefined : version, values: true, isBackground: true, onSnapshot }
       await job.inParallel(store.isStandalone ? 1 : WORKERS, await this.#plan(part, scan), (span) =>
         this.#copySpan(span, scanSpan(job, store, span, scan)),
       )
@@ -314,8 +314,7 @@ class BackupChunkWriter {
     const large = this.#previous.chunks.filter(({ rowsBytes }) => rowsBytes >= KEPT_CHUNK_BYTES_MIN)
     const bounds = large.flatMap(({ start, end }) => [start, end])
     const starts = new Set(large.map(({ start }) => start))
-    const scan = (page: ScanBounds) =>
-      this.#job.retry(() => scanPage(this.#store, page, { ...options, isBackground: false }).catch(ignoreCoded))
+    const scan = (page: ScanBounds) => this.#job.retry(() => scanPage(this.#store, page, options).catch(ignoreCoded))
     const planned: KeySpan[] = []
     for (const span of spansOf(part).flatMap((whole) => cutAt(whole, bounds))) {
       const parts = starts.has(span.start) ? [span] : this.#store.splitByRange(span)

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { BackgroundTimeBudget, CordilleraError, type RangeId, silentLogger, sleep } from '@cordillera/base'
 import { ManualClock } from '@cordillera/base/testing'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import type { OperationDeps } from './range-leader-rpcs.js'
 import { outliers, RangeScrubber, type VoterHash } from './range-scrubber.js'
 
@@ -66,10 +66,10 @@ it('scrubs the most overdue range first', async () => {
 it('replaces no replica on the word of a voter whose tables are damaged', async () => {
   const members = voters('', '', '').map(({ member }) => member)
   const asked: string[] = []
-  // The third replica was copied from the second, which hides a row.
-  const call = async (nodeId: number, method: { name: string }, { isVerified }: { isVerified?: boolean }) => {
+  // The third replica was copied from the second, which meets its damage at the second read.
+  const call = async (nodeId: number, method: { name: string }) => {
     asked.push(method.name)
-    if (nodeId === 12 && isVerified) throw new CordilleraError('UNAVAILABLE')
+    if (nodeId === 12 && asked.length > members.length) throw new CordilleraError('UNAVAILABLE')
     return { appliedIndex: 7, hash: nodeId === 11 ? 'right' : 'wrong' }
   }
   const scrub = new RangeScrubber({
@@ -86,6 +86,14 @@ it('replaces no replica on the word of a voter whose tables are damaged', async 
   const { replicas } = await scrub.compare(2)
   expect(replicas.map(({ hash }) => hash)).toEqual(['right', null, 'wrong'])
   expect(asked).not.toContain('quarantine')
+})
+
+it('asks for a hash with the members that release 0.2.0 requires', () => {
+  const handle = vi.fn()
+  new RangeScrubber({ rpc: { handle } } as unknown as OperationDeps)
+  const [hash] = handle.mock.calls.find(([{ name }]) => name === 'hash')!
+  const request = { rangeId: 2, replicaId: 1, version: 1, at: 5 }
+  expect(hash.encodeRequest(request)).toEqual({ ...request, isVerified: false })
 })
 
 it('reads all rows of a lone replica, and holds each snapshot for only one page', async () => {

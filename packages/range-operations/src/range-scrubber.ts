@@ -1,11 +1,11 @@
 import type { RangeHashes } from '@cordillera/api'
-import { CordilleraError, type RangeId, SingleFlight, SweepSchedule } from '@cordillera/base'
+import { CordilleraError, type RangeId, SingleFlight, SweepSchedule, type Version } from '@cordillera/base'
 import type { Descriptor, ReplicaDescriptor } from '@cordillera/ranges'
 import { defineRpc, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { openSnapshot } from './node-context.js'
 import type { OperationDeps } from './range-leader-rpcs.js'
-import { type HashRequest, type ReplicaHash, ReplicaHasher } from './replica-hasher.js'
+import { type ReplicaHash, ReplicaHasher } from './replica-hasher.js'
 
 const HASH = defineRpc({
   name: 'hash',
@@ -14,8 +14,9 @@ const HASH = defineRpc({
     replicaId: schema.replicaId,
     version: schema.id,
     at: schema.id,
-    isVerified: v.boolean(),
   }),
+  // No node reads `isVerified`, but those up to 0.2.0 refuse a request without it.
+  encodeRequest: (request) => ({ ...request, isVerified: false }),
   reply: v.object({ appliedIndex: schema.count, hash: v.string() }),
   // A node hashes one replica at a time, and a full range takes many seconds.
   timeoutMs: 120_000,
@@ -28,8 +29,6 @@ const QUARANTINE = defineRpc({
   timeoutMs: 5_000,
 })
 
-type HashRead = Pick<HashRequest, 'at' | 'isVerified'>
-
 export interface VoterHash {
   readonly member: ReplicaDescriptor
   readonly hash: ReplicaHash | undefined
@@ -39,10 +38,10 @@ export interface VoterHash {
  * Compares replicas to detect silent data loss and divergence. Each node scrubs the ranges that it
  * leads, one at a time.
  *
- * All voters hash the range at one snapshot. If they differ, they verify their tables and hash it
- * again, so that a voter with a damaged table does not count. A voter that differs from the
- * majority both times is quarantined, so a good majority always remains. If no majority agrees, the
- * scrub only logs. During an upgrade, it holds the upgrade and quarantines nothing.
+ * All voters hash the range at one snapshot, and again if they differ. A voter that meets a damaged
+ * table gives no hash, and so does not count. A voter that differs from the majority both times is
+ * quarantined, so a good majority always remains. If no majority agrees, the scrub only logs.
+ * During an upgrade, it holds the upgrade and quarantines nothing.
  *
  * A lone voter has nothing to compare, but reading its rows verifies their checksums, which a check
  * of its tables does not. It may hold a whole database, so it gets no deadline and no long snapshot.
@@ -79,9 +78,9 @@ export class RangeScrubber {
 
   /** Rejects with `NOT_FOUND`, or with `UNAVAILABLE` if it finds no replica or snapshot. */
   async compare(rangeId: RangeId): Promise<RangeHashes> {
-    const first = await this.#hashVoters(rangeId, { isVerified: false })
+    const first = await this.#hashVoters(rangeId)
     const suspects = outliers(first).map(({ replicaId }) => replicaId)
-    const voters = areDifferent(first) ? await this.#hashVoters(rangeId, { isVerified: true }) : first
+    const voters = areDifferent(first) ? await this.#hashVoters(rangeId) : first
     if (areDifferent(voters)) {
       this.counts.diverged++
       this.#deps.logger.error('replicas-diverged', { rangeId, hashes: voters.map(describe) })
@@ -122,17 +121,17 @@ export class RangeScrubber {
     return next
   }
 
-  async #hashVoters(rangeId: RangeId, { isVerified }: Pick<HashRequest, 'isVerified'>): Promise<VoterHash[]> {
+  async #hashVoters(rangeId: RangeId): Promise<VoterHash[]> {
     const { finder, snapshots, nodeId } = this.#deps
     const descriptor = await finder.require(rangeId)
     const members = descriptor.replicas.filter(({ type }) => type !== 'learner')
-    const hashAll = (read: HashRead): Promise<VoterHash[]> =>
-      Promise.all(members.map(async (member) => ({ member, hash: await this.#tryHash(descriptor, member, read) })))
-    if (members.every((member) => member.nodeId === nodeId)) return hashAll({ isVerified })
+    const hashAll = (at?: Version): Promise<VoterHash[]> =>
+      Promise.all(members.map(async (member) => ({ member, hash: await this.#tryHash(descriptor, member, at) })))
+    if (members.every((member) => member.nodeId === nodeId)) return hashAll()
     const spans = [descriptor]
     const at = await openSnapshot(this.#deps, spans)
     try {
-      return await hashAll({ at, isVerified })
+      return await hashAll(at)
     } finally {
       snapshots.close(at, false, spans)
     }
@@ -141,12 +140,12 @@ export class RangeScrubber {
   async #tryHash(
     { rangeId, epoch }: Descriptor,
     member: ReplicaDescriptor,
-    { at, isVerified }: HashRead,
+    at: Version | undefined,
   ): Promise<ReplicaHash | undefined> {
     const { rpc, logger } = this.#deps
     const { nodeId, replicaId } = member
     try {
-      const request = { rangeId, replicaId, version: epoch.version, isVerified }
+      const request = { rangeId, replicaId, version: epoch.version }
       return await (at === undefined ? this.#hasher.hash(request) : rpc.call(nodeId, HASH, { at, ...request }))
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error

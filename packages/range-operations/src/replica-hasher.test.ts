@@ -24,7 +24,7 @@ function setUp(readableAtMs: (rangeId: number, page: number) => number) {
     replicas: { replica: () => replica, execute },
     stateStore: { background: new BackgroundTimeBudget(clock) },
   } as unknown as NodeContext)
-  const hash = (rangeId: number) => hasher.hash({ rangeId, replicaId: 1, version: 1, at: 5, isVerified: false })
+  const hash = (rangeId: number) => hasher.hash({ rangeId, replicaId: 1, version: 1, at: 5 })
   return { clock, hash }
 }
 

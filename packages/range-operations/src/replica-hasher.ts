@@ -21,8 +21,6 @@ export interface HashRequest {
   readonly version: number
   /** An open snapshot. Without one, each page has its own, so the hash cannot be compared. */
   readonly at?: Version
-  /** See `ScanPlan.isVerified`. */
-  readonly isVerified: boolean
 }
 
 export interface ReplicaHash {
@@ -100,12 +98,12 @@ export class ReplicaHasher {
   }
 
   async #page(request: HashRequest, start: Key, end: Key | null): Promise<ScannedReply> {
-    const { rangeId, version: epochVersion, isVerified } = request
+    const { rangeId, version: epochVersion } = request
     const spans = [{ start, end }]
     const at = request.at ?? (await openSnapshot(this.#deps, spans))
     const limits = { reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: true }
     const reply = await new Promise<RangeReply>((resolve) => {
-      const span = { start, end, at, isBackground: true, isVerified, ...limits }
+      const span = { start, end, at, isBackground: true, ...limits }
       this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
     })
     if (request.at === undefined) this.#deps.snapshots.close(at, false, spans)

@@ -115,7 +115,7 @@ export const READS: { [Kind in ReadKind]: (context: Context) => Extract<RangeReq
   }),
   scan(context) {
     const { values } = context
-    const flags = ['isBackground', 'isVerified', 'isCount', 'isAhead'].map((flag) => [flag, values.chance(0.3)])
+    const flags = ['isBackground', 'isCount', 'isAhead'].map((flag) => [flag, values.chance(0.3)])
     const [start, last] = [key(context), key(context)].sort()
     return {
       kind: 'scan',

@@ -168,7 +168,7 @@ export class ClusterConfigBackup {
     const { router, clock } = this.#deps
     const deadlineMs = clock.now() + TIMEOUT_MS / 2
     const span = { start: KEYSPACE_PREFIX, end: prefixEnd(KEYSPACE_PREFIX)! }
-    const plan = { at, isVerified: true, reverse: false, limit: KEYSPACES_MAX, bytesMax: CONFIG_CHARS_MAX }
+    const plan = { at, isBackground: true, reverse: false, limit: KEYSPACES_MAX, bytesMax: CONFIG_CHARS_MAX }
     const { entries, more } = await router.scan({ values: false, ...span, ...plan }, deadlineMs)
     // `backup follow` reads again just before this version, and so finds every earlier change.
     let changedAt: Version = 0

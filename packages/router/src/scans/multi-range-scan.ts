@@ -55,8 +55,7 @@ export class MultiRangeScan {
       values: plan.values && !this.#isFull,
       at,
     }
-    const page = plan.isVerified ? { isVerified: true, ...span } : span
-    this.#pages.readNextPage(plan.isBackground ? { isBackground: true, ...page } : page, (error, result) => {
+    this.#pages.readNextPage(plan.isBackground ? { isBackground: true, ...span } : span, (error, result) => {
       if (error !== undefined) this.#report(error)
       else if (result === 'moved') this.#readNextPage()
       else this.#onPage(result.span, result.page.entries, result.page.more)

@@ -106,6 +106,11 @@ describe('the codec', () => {
   })
 })
 
+it.each([32, 128])('a scan with only the flag %i runs in the background', (flags) => {
+  const frame = Uint8Array.of(...EMPTY_HEAD, RecordKind.scan, 1, 7, 3, 0, flags, 0, 9, 99, 0)
+  expect(recordsOf([frame])).toMatchObject([{ request: { kind: 'scan', limit: 9, isBackground: true } }])
+})
+
 describe('a large reply', () => {
   it('to a read is split across frames and reassembled', () => {
     const values = Array.from({ length: 40 }, (_, i) =>

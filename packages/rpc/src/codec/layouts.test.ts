@@ -87,7 +87,6 @@ const requests: RangeRequest[] = [
     values: true,
     byFollower: true,
     isBackground: true,
-    isVerified: true,
   },
   { kind: 'terms', rangeId: 7, rangeIds: [7, 300] },
   { kind: 'index', rangeId: 7, at: 2 ** 41 },

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type BackupStore, createBackup, followChanges, restoreBackup } from '@cordillera/backup'
 import { MemoryBackupHost } from '@cordillera/backup/testing'
 import { ignoreCoded, isTransientOrUnknown, sleep } from '@cordillera/base'
-import { hashedKey } from '@cordillera/ranges'
+import { hashedKey, SYSTEM_SPAN } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { dump, FOR_LARGE_VALUES, RESTORE, restoreElsewhere, storeOf } from '../testing/backups.js'
 import { WatchFixture } from '../testing/watch-fixture.js'
@@ -325,4 +325,28 @@ it.each([
   expect(kinds).not.toContain('gap')
   world.cluster.machines[0]!.clock.jump(25 * 3_600_000)
   expect(world.node.metrics().follow_lag_ratio).toBe(0)
+})
+
+it('all scans of a backup and a scrub run in the background, and so past the row cache', async () => {
+  const world = await WatchFixture.start({ nodes: 3 })
+  const client = storeOf(world, await world.connect())
+  await world.settle(client.restore(ACCOUNTS.map((key) => ({ key, value: Buffer.from('1') }))))
+  // With this many parts, the backup first looks for the empty ones.
+  const store: BackupStore = {
+    ...client,
+    splitByRange: ({ start, end }) => {
+      const starts = [start, ...ACCOUNTS.filter((key) => start < key && (end === null || key < end))]
+      return starts.map((first, i) => ({ start: first, end: starts[i + 1] ?? end }))
+    },
+  }
+  const spies = world.cluster.machines.map(({ replicas }) => vi.spyOn(replicas[0]!.shared.stateStore, 'readPage'))
+  // The cluster's own reads have no snapshot.
+  const scans = () => spies.flatMap(({ mock }) => mock.calls.map(([plan]) => plan)).filter(({ at }) => at > 0)
+
+  await world.settle(createBackup(new MemoryBackupHost(world.cluster.clock), store, '/b', { part: null }))
+  const kinds = scans().map(({ start, values }) => (start < SYSTEM_SPAN.end ? 'config' : values ? 'copy' : 'search'))
+  expect(new Set(kinds)).toEqual(new Set(['config', 'search', 'copy']))
+  await world.settle(world.node.operations.scrubber.compare(world.rangeOf('1')))
+  expect(scans().length).toBeGreaterThanOrEqual(kinds.length + 3)
+  expect(scans().filter(({ isBackground }) => !isBackground)).toEqual([])
 })

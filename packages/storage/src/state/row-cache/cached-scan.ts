@@ -12,11 +12,11 @@ import { END_OF_KEYS, type RowCache } from './row-cache.js'
 const ENTRY_OVERHEAD_BYTES = 128
 
 /**
- * The cache has no history. Backups must read the files, and a count returns nothing that is worth
- * keeping.
+ * The cache has no history. Backups and scrubs must read the files, and a count returns nothing that
+ * is worth keeping.
  */
-export function mayUseRowCache({ at, isBackground, isVerified, isCount }: ScanPlan, hasHistory: boolean): boolean {
-  return !((at > 0 && hasHistory) || isBackground || isVerified || isCount)
+export function mayUseRowCache({ at, isBackground, isCount }: ScanPlan, hasHistory: boolean): boolean {
+  return !((at > 0 && hasHistory) || isBackground || isCount)
 }
 
 /**

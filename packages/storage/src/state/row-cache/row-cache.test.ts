@@ -93,9 +93,9 @@ describe('a scan', () => {
     await model.read()
   })
 
-  it.each(['isBackground', 'isVerified'])('that %s neither fills nor reads the cache', async (flag) => {
+  it('in the background neither fills nor reads the cache', async () => {
     const model = await withRows()
-    for (const plan of [{ [flag]: true }, {}, { [flag]: true }]) expect(await model.read(plan)).toBe(false)
+    for (const plan of [{ isBackground: true }, {}, { isBackground: true }]) expect(await model.read(plan)).toBe(false)
   })
 
   it('that is long leaves nothing in the cache', async () => {
