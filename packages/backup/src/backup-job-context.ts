@@ -1,4 +1,5 @@
 import {
+  assertShorter,
   CopyRateLimiter,
   CordilleraError,
   isTransient,
@@ -31,6 +32,10 @@ const STALL_MS = 300_000
  * they end.
  */
 const WIND_DOWN_MS = 2_000
+/** How long a failed restore waits for the watches to end. */
+export const LAST_RESET_MS = 1_000
+// The watches end before the restore rejects.
+assertShorter(LAST_RESET_MS, WIND_DOWN_MS)
 /**
  * The pause before a failed call is repeated. It is well below an election timeout, so that a job
  * resumes soon after a failover.

@@ -1,6 +1,8 @@
 import {
   assert,
   CordilleraError,
+  FOLLOW_CONFIG_WAIT_MS,
+  FOLLOW_LAST_CHANGES_MS,
   hasCode,
   isTransient,
   needsNewSnapshot,
@@ -51,13 +53,6 @@ const QUIET_MS_MAX = 60_000
 const RECORD_MS = 5_000
 /** The loop wakes on progress, so this keeps it responsive even with a long interval. */
 const TICK_MS_MAX = 1_000
-/**
- * How long a stop waits for the last changes. It must end before the command's own timeout for a
- * stop.
- */
-const STOP_MS = 5_000
-/** How long a log file waits for the configuration. A stop may wait this long after `STOP_MS`. */
-const CONFIG_WAIT_MS = 2_000
 
 /** Writes every change to a log, and takes bases. Resolves once the signal has stopped it. */
 export function followChanges(
@@ -173,7 +168,7 @@ class ContinuousBackup {
 
   #stop(): void {
     this.#endBase.abort()
-    this.#stopByMs = this.#deps.job.host.clock.now() + STOP_MS
+    this.#stopByMs = this.#deps.job.host.clock.now() + FOLLOW_LAST_CHANGES_MS
     if (this.#log === undefined) this.#watch.close()
     const onSynced = (version: Version): void => {
       this.#stopAt = version
@@ -237,13 +232,13 @@ class ContinuousBackup {
     const [upTo, { changes }] = [this.reached, this.#log]
     if (upTo > this.#log.upTo) {
       this.#lastMs.flush = job.host.clock.now()
-      const configRead = this.#config && waitAtMost(job.host.clock, CONFIG_WAIT_MS, this.#config.readUpTo(upTo))
+      const configRead = this.#config && waitAtMost(job.host.clock, FOLLOW_CONFIG_WAIT_MS, this.#config.readUpTo(upTo))
       // If the database lost a logged change, every later restore would differ from it. But if its
       // owner is gone, the changes are safer in this log than outside of it.
       if (changes > 0 && store.sync)
         await waitAtMost(
           job.host.clock,
-          STOP_MS,
+          FOLLOW_LAST_CHANGES_MS,
           store.sync().catch(() => {}),
         )
       await configRead

@@ -27,7 +27,14 @@ import {
   subtractSpans,
   TIMESTAMPS_PER_MS,
 } from '@cordillera/ranges'
-import { BackupJobContext, freshVersion, inBackground, type JobProgress, scanSpan } from './backup-job-context.js'
+import {
+  BackupJobContext,
+  freshVersion,
+  inBackground,
+  type JobProgress,
+  LAST_RESET_MS,
+  scanSpan,
+} from './backup-job-context.js'
 import {
   type Backup,
   type BackupChoice,
@@ -101,10 +108,6 @@ const WORKERS_MIN = 4
 const BATCHES_PER_WORKER = 2
 /** A restore waits out a smaller difference. A larger one means that a clock is wrong. */
 const CLOCK_BEHIND_MS_MAX = 60_000
-/**
- * A failed restore waits this long for the watches to end. It must fit into the job's wind-down.
- */
-const LAST_RESET_MS = 1_000
 const UNTOUCHED = 'Nothing was restored; choose another backup'
 
 /** Checks every file that it needs, and only then writes to the target. */

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
-import { IDLE_INTERVAL_MS, IdleTimers } from './idle-timers.js'
+import { IdleTimers } from './idle-timers.js'
 import { ManualClock } from './testing/manual-clock.js'
+import { IDLE_INTERVAL_MS } from './timeouts/keep-alives.js'
 
 const MINUTE_MS = 60_000
 

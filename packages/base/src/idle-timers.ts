@@ -1,10 +1,6 @@
 import { type Clock, everyTick, type Timer } from './clock.js'
+import { IDLE_INTERVAL_MS } from './timeouts/keep-alives.js'
 
-/**
- * The interval of all routine timers in idle mode. It must stay below the timeouts that these
- * timers satisfy. The shortest is the five seconds after which the oracle forgets a reporter.
- */
-export const IDLE_INTERVAL_MS = 4_000
 /**
  * The number of intervals without work after which idle mode begins. Together they outlast the
  * polls that follow a write, such as the placement driver's.

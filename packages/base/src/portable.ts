@@ -10,3 +10,4 @@ export { BYTE_UNITS, duration, size, TIME_UNITS, type Units } from './quantities
 export { whyNotReplicaCount } from './replica-count.js'
 export { formatSetting, settingParser } from './setting-text.js'
 export { needsWholeParts, tryShowMsgpack, tryShowTuple } from './show-decoded.js'
+export { CONSOLE_PLAN_TIMEOUT_MS, CONSOLE_TIMEOUT_MS } from './timeouts/administration.js'

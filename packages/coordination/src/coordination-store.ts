@@ -137,9 +137,6 @@ function bytesOf(entries: readonly Sized[]): number {
   return entries.reduce((sum, entry) => sum + entryBytes(entry), 0)
 }
 
-/** Far below the shortest TTL, so that a session gets many attempts to renew before it expires. */
-export const FAILED_CALL_PAUSE_MS = 300
-
 /** The writes of a lock are conditional, so even one with an unknown outcome may be repeated. */
 export function mayRepeat(error: unknown): error is CordilleraError {
   return isTransientOrUnknown(error) || needsNewSnapshot(error)

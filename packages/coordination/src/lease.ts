@@ -1,6 +1,6 @@
 import { every, ignoreCoded, jittered, type Random, Semaphore, type Timer } from '@cordillera/base'
-import { type CoordinationStore, FAILED_CALL_PAUSE_MS } from './coordination-store.js'
-import { renewalMs } from './limits.js'
+import type { CoordinationStore } from './coordination-store.js'
+import { FAILED_CALL_PAUSE_MS, renewalMs } from './limits.js'
 
 /** One timer visits all leases. It makes a renewal late by at most 1 % of the shortest TTL. */
 const TICK_MS = 100

@@ -1,8 +1,14 @@
-/**
- * {@link safeMs} leaves only 5 s of the minimum, which is two renewal intervals. A dead holder
- * blocks its locks for a whole TTL, so the default is not much longer.
- */
-export const SESSION_TTL_MS = { min: 10_000, default: 15_000, max: 3_600_000 } as const
+import { assertShorter } from '@cordillera/base'
+
+/** {@link safeMs} leaves only 5 s of this shortest TTL, which is two renewal intervals. */
+const SESSION_TTL_MS_MIN = 10_000
+/** A dead holder blocks its locks for a whole TTL, so the default is not far above the minimum. */
+export const SESSION_TTL_MS = { min: SESSION_TTL_MS_MIN, default: 15_000, max: 3_600_000 } as const
+/** The pause before a failed call is repeated. */
+export const FAILED_CALL_PAUSE_MS = 300
+// A session has at least ten attempts to renew before it expires.
+assertShorter(10 * FAILED_CALL_PAUSE_MS, SESSION_TTL_MS_MIN)
+
 /**
  * Each key is renewed by a write of its own. At the shortest TTL, this makes 4,000 writes a second.
  */

@@ -13,12 +13,14 @@ import type {
 import {
   CordilleraError,
   type CurrentProtocol,
+  DRIVER_COMMAND_MS,
   hasCode,
   ignoreCoded,
   isInterruption,
   isoTime,
   mapLimited,
   type NodeId,
+  OPERATOR_AWAIT_MS_MAX,
   Protocol,
   type RangeId,
   sleep,
@@ -26,7 +28,7 @@ import {
 } from '@cordillera/base'
 import { gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RpcMethod } from '@cordillera/rpc'
-import { COMMAND_MS, commands } from './driver/commands.js'
+import { commands } from './driver/commands.js'
 import { NOT_HERE } from './driver/placement-driver.js'
 import { requireRightNeighbour } from './operators/operator-builder.js'
 import { describeOperator } from './operators/operator-info.js'
@@ -43,8 +45,6 @@ export interface PlacementClientDeps
 
 /** Well below an election timeout, so that a command finds a new driver soon. */
 const PAUSE_MS = 200
-/** The longest wait within one call. It must stay below {@link COMMAND_MS}. */
-const AWAIT_ROUND_MS = 5_000
 /** Each assessment of a range asks every node twice. */
 const POLLS_MAX = 16
 /** One stuck recovery must not withhold the outcomes of the others. It continues afterwards. */
@@ -88,7 +88,10 @@ export class PlacementClient {
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
       const leftMs = Math.max(0, deadlineMs - clock.now())
-      const operator = await this.call(commands.await, { operatorId, timeoutMs: Math.min(leftMs, AWAIT_ROUND_MS) })
+      const operator = await this.call(commands.await, {
+        operatorId,
+        timeoutMs: Math.min(leftMs, OPERATOR_AWAIT_MS_MAX),
+      })
       if (operator.state !== 'running' || leftMs === 0) return describeOperator(operator)
     }
   }
@@ -236,7 +239,7 @@ export class PlacementClient {
     let detail = 'the placement driver could not be reached in time'
     return operations.leaders.search<Reply>({
       rangeId: SYSTEM_RANGE_ID,
-      timeoutMs: method.timeoutMs ?? COMMAND_MS,
+      timeoutMs: method.timeoutMs ?? DRIVER_COMMAND_MS,
       pauseMs: PAUSE_MS,
       callNode: (node) =>
         rpc.call(node, method, request).catch((error) => {

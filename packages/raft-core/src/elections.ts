@@ -1,4 +1,12 @@
-import { assert, type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base'
+import {
+  assert,
+  assertShorter,
+  ELECTION_TIMEOUT_TICKS,
+  type LogIndex,
+  NONE,
+  type ReplicaId,
+  type Term,
+} from '@cordillera/base'
 import { isVoter, peersOf } from './configuration.js'
 import { ENTRY_HEADER_BYTES, EntryType, sealEntry } from './entry.js'
 import type { TimeoutNow, VoteReply, VoteRequest } from './message.js'
@@ -151,8 +159,10 @@ function winsTieBreak({ role, log, id, term, electionElapsedTicks }: RaftState, 
   return true
 }
 
-/** Below an election timeout, so that a pre-candidate that cannot win soon stops refusing. */
+/** How long a pre-candidate refuses a rival, to break a tie. */
 const TIE_BREAK_TICKS = 4
+// One that cannot win stops refusing before the next election.
+assertShorter(TIE_BREAK_TICKS, ELECTION_TIMEOUT_TICKS)
 
 /**
  * Shortens the timeout of a leaderless follower that has refused a candidate with an older log.

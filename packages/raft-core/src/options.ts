@@ -1,8 +1,10 @@
 import {
   assert,
   type CurrentProtocol,
+  ELECTION_TIMEOUT_TICKS,
   InvariantViolation,
   type LogIndex,
+  RAFT_HEARTBEAT_TICKS,
   type Random,
   type ReplicaId,
 } from '@cordillera/base'
@@ -46,13 +48,8 @@ export interface RaftOptions {
 
 /** Suitable for ticks of 100 ms. */
 export const defaultRaftLimits = {
-  /**
-   * One to two seconds. A longer timeout prolongs outages, and a shorter one mistakes a pause for
-   * one.
-   */
-  electionTimeoutTicks: 10,
-  /** Three heartbeats fit into the shortest election timeout, so a lost one starts no election. */
-  heartbeatIntervalTicks: 3,
+  electionTimeoutTicks: ELECTION_TIMEOUT_TICKS,
+  heartbeatIntervalTicks: RAFT_HEARTBEAT_TICKS,
   /** Lets a leader send an append every millisecond to a peer that is 250 ms away. */
   inflightMessagesMax: 256,
   /** Sustains 80 MiB/s over a round trip of 100 ms, and bounds the queue for a slow peer. */

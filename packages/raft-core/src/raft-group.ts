@@ -1,4 +1,4 @@
-import { assert, assertNever, type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base'
+import { assert, assertNever, assertShorter, type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base'
 import { autoLeaveJoint, type ConfChangeRefusal, confChangeRefusal, onConfiguration } from './conf-change.js'
 import { type ConfChangeStep, type Configuration, isJoint, isVoter } from './configuration.js'
 import {
@@ -484,8 +484,10 @@ export type ProposeResult<Reason = never> =
 
 /** Spreads the campaigns of the many groups that lose their leader at the same moment. */
 const UNREACHABLE_JITTER_TICKS = 3
-/** Exceeds the jitter, so that the turns of two voters never overlap. */
+/** Voters that have lost their leader campaign in turns of this length. */
 const TURN_TICKS = 4
+// The turns of two voters never overlap.
+assertShorter(UNREACHABLE_JITTER_TICKS, TURN_TICKS)
 
 /** Replies do not wake a follower, because they may answer messages sent before it quiesced. */
 function wakesFollower(message: Message): boolean {

@@ -1,4 +1,4 @@
-import { badRequest, conflict, type Key, keyPhrase, type RangeId } from '@cordillera/base'
+import { badRequest, conflict, type Key, keyPhrase, type RangeId, SPLIT_LEADER_SEARCH_MS } from '@cordillera/base'
 import { type Descriptor, type SplitCommand, splitDescriptor } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { defineRpc, type Infer, schema } from '@cordillera/rpc'
@@ -25,8 +25,7 @@ const MIDDLE_KEY = defineRpc({
   reply: v.nullable(v.object({ key: v.nullable(v.string()) })),
   timeoutMs: 10_000,
 })
-/** Long enough for most elections, and well within the time that a command may take. */
-const LEADER_SEARCH = { timeoutMs: 3_000, pauseMs: 100 }
+const LEADER_SEARCH = { timeoutMs: SPLIT_LEADER_SEARCH_MS, pauseMs: 100 }
 
 /**
  * Splits ranges. A split names an epoch version and raises it, so it happens at most once. The id

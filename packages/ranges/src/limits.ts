@@ -50,11 +50,6 @@ export const LISTED_KEY_OVERHEAD_BYTES = 32
 export const FLUSH_WEIGHT = 3
 
 /**
- * The longest time that a reservation keeps other writers off its keys. It is well below HTTP's
- * default timeout of 5 s, so a reservation alone fails no write.
- */
-export const RESERVATION_MS_MAX = 2_000
-/**
  * A leader compares a reservation's spans with those of all others, so a larger set is joined into
  * fewer.
  */

@@ -1,10 +1,9 @@
-import { type Key, keyAfter, PROTOCOL_NEWEST } from '@cordillera/base'
+import { type Key, keyAfter, PROTOCOL_NEWEST, RESERVATION_MS_MAX } from '@cordillera/base'
 import {
   decodeWriteBlock,
   OUTCOME_ABORTED,
   OUTCOME_LOCKED,
   OUTCOME_RESERVED,
-  RESERVATION_MS_MAX,
   type TransactionStep,
   TransactionTable,
   WriteBlockBuilder,

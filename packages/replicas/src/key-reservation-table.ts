@@ -1,4 +1,4 @@
-import { type Clock, type Key, type NodeId, Protocol, type RangeId } from '@cordillera/base'
+import { type Clock, type Key, type NodeId, Protocol, type RangeId, RESERVATION_MS_MAX } from '@cordillera/base'
 import {
   blockProtocol,
   type Command,
@@ -17,7 +17,6 @@ import {
   OUTCOME_LOCKED,
   OUTCOME_RESERVED,
   type OutcomeCode,
-  RESERVATION_MS_MAX,
   spanAt,
   type TransactionStep,
   type TransactionTable,

@@ -1,5 +1,5 @@
+import { LEADER_TRANSFER_INTERVAL_MS } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { TRANSFER_INTERVAL_MS } from './leadership-mover.js'
 import { keyIn, TestStoreCluster, writeOf } from './testing/test-store-cluster.js'
 
 const SLOW = { condition: 'slow', space: 'ample' } as const
@@ -93,7 +93,7 @@ it('serves writes for a while after a failed transfer, then tries another peer',
   await failTransfer()
   expect(mover.move(replica, 'leaving')).toBe('paused')
   expect(await write()).toMatchObject({ kind: 'written' })
-  await stores.pass(TRANSFER_INTERVAL_MS)
+  await stores.pass(LEADER_TRANSFER_INTERVAL_MS)
   expect([mover.move(replica, 'leaving'), target()]).toEqual(['moving', 3])
 })
 

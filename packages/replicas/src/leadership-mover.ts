@@ -1,4 +1,11 @@
-import { type NodeId, type RangeId, type ReplicaId, SweepSchedule, type Term } from '@cordillera/base'
+import {
+  LEADER_TRANSFER_INTERVAL_MS,
+  type NodeId,
+  type RangeId,
+  type ReplicaId,
+  SweepSchedule,
+  type Term,
+} from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { StoreContext } from './context.js'
 import type { Replica } from './replica.js'
@@ -20,9 +27,6 @@ interface Attempt {
   readonly to: ReplicaId
   readonly startedAtMs: number
 }
-
-/** Minimum interval between attempts. A failing transfer blocks writes for an election timeout. */
-export const TRANSFER_INTERVAL_MS = 3_000
 
 /**
  * Starts every leadership transfer of a store, so that transfers never compete. It does not limit
@@ -76,7 +80,7 @@ export class LeadershipMover {
     const nowMs = this.#shared.clock.now()
     // A draining node has no time to pause.
     if (hasFailed && reason !== 'draining' && (target === undefined || to === last.to)) {
-      if (nowMs - last.startedAtMs < TRANSFER_INTERVAL_MS) return 'paused'
+      if (nowMs - last.startedAtMs < LEADER_TRANSFER_INTERVAL_MS) return 'paused'
       if (reason === 'unhealthy' && !replica.isResponsive(to)) return 'impossible'
     }
     // A transfer blocks proposals, and waits until the successor has all earlier ones.

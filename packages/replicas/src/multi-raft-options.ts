@@ -1,4 +1,16 @@
-import type { Clock, CurrentProtocol, IdleTimers, Logger, NodeId, Random, RangeId, Version } from '@cordillera/base'
+import {
+  type Clock,
+  type CurrentProtocol,
+  ELECTION_TIMEOUT_TICKS,
+  type IdleTimers,
+  type Logger,
+  type NodeId,
+  RAFT_HEARTBEAT_TICKS,
+  RAFT_TICK_MS,
+  type Random,
+  type RangeId,
+  type Version,
+} from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import type { Change, ChangeRecording, Descriptor, Intent } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
@@ -93,14 +105,10 @@ export interface MultiRaftLimits {
 
 export const defaultMultiRaftLimits: MultiRaftLimits = {
   store: defaultStoreLimits,
-  /**
-   * The resolution of Raft's timers. Each tick visits all awake groups, so shorter ones cost CPU
-   * time.
-   */
-  tickMs: 100,
-  /** This and the next six equal `defaultRaftLimits` of raft-core, which gives the reasons. */
-  electionTimeoutTicks: 10,
-  heartbeatIntervalTicks: 3,
+  tickMs: RAFT_TICK_MS,
+  electionTimeoutTicks: ELECTION_TIMEOUT_TICKS,
+  heartbeatIntervalTicks: RAFT_HEARTBEAT_TICKS,
+  /** This and the next four equal `defaultRaftLimits` of raft-core, which gives the reasons. */
   inflightMessagesMax: 256,
   inflightBytesMax: 8 << 20,
   appendBytesMax: 1 << 20,

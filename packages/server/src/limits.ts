@@ -1,4 +1,4 @@
-import { STALLED_CLIENT_MS } from '@cordillera/base'
+import { HTTP_KEEP_ALIVE_MS, STALLED_CLIENT_MS } from '@cordillera/base'
 
 // The limits of the HTTP API. Those of keys and values are in `@cordillera/ranges`.
 
@@ -24,8 +24,7 @@ export const defaultHttpLimits: HttpLimits = {
   /** Allows for lost packets on a slow link, and soon frees connections that send nothing. */
   headTimeoutMs: 15_000,
   stalledMs: STALLED_CLIENT_MS,
-  /** Longer than the minute for which proxies keep idle connections. */
-  keepAliveMs: 65_000,
+  keepAliveMs: HTTP_KEEP_ALIVE_MS,
   /** A timeout fires up to this late, and the default of 30 s would triple `headTimeoutMs`. */
   sweepMs: 5_000,
 }
@@ -35,8 +34,6 @@ export const UNAUTHENTICATED_FRACTION = 1 / 16
 
 /** Far more than clients and proxies send. `node:http` would drop an excess silently. */
 export const HEADERS_MAX = 1_000
-/** Outlasts the election of a new leader, so that a request survives a failover. */
-export const DEFAULT_TIMEOUT_MS = 5_000
 /** `Retry-After` counts whole seconds, and this is the shortest pause that it can ask for. */
 export const RETRY_AFTER_MS = 1_000
 

@@ -1,16 +1,12 @@
-import { isClientId, type NodeId, type Version } from '@cordillera/base'
+import { isClientId, type NodeId, SILENT_EMPTY_REPORTER_MS, type Version } from '@cordillera/base'
 import { SafePoint } from '@cordillera/ranges'
 
 /**
  * A node or client loses its snapshots after this long without a report. That survives a long pause
- * or a short partition, but a dead reporter holds the safe point for as long.
+ * or a short partition, but a dead reporter holds the safe point for as long. One without snapshots
+ * is forgotten after {@link SILENT_EMPTY_REPORTER_MS}.
  */
 export const SILENT_MS = 60_000
-/**
- * The same timeout for a reporter without snapshots. It is short because a stalled safe point makes
- * writes much more expensive.
- */
-export const SILENT_EMPTY_MS = 5_000
 /** How long a new oracle waits for first reports. A reachable node needs far less. */
 export const UNHEARD_MS = 10_000
 
@@ -91,7 +87,7 @@ export class SafePointCalculator {
     let least = Number.POSITIVE_INFINITY
     const held: SafePoint[] = []
     for (const [nodeId, { oldest, holds, hasSnapshots, atMs }] of this.#reports) {
-      if (nowMs - atMs >= (hasSnapshots ? SILENT_MS : SILENT_EMPTY_MS)) this.#reports.delete(nodeId)
+      if (nowMs - atMs >= (hasSnapshots ? SILENT_MS : SILENT_EMPTY_REPORTER_MS)) this.#reports.delete(nodeId)
       else {
         least = Math.min(least, oldest)
         if (holds !== undefined) held.push(holds)

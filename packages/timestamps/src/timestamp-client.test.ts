@@ -1,4 +1,12 @@
-import { CLIENT_IDS_FROM, type NodeId, SeededRandom, type Version } from '@cordillera/base'
+import {
+  CLIENT_IDS_FROM,
+  type NodeId,
+  ORACLE_REPORT_INTERVAL_MS,
+  SeededRandom,
+  SILENT_LEADER_MS,
+  SILENT_ORACLE_MS,
+  type Version,
+} from '@cordillera/base'
 import { ManualClock } from '@cordillera/base/testing'
 import { type Descriptor, SafePoint, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
@@ -7,11 +15,10 @@ import {
   type RangeRequest,
   type RangeSender,
   type RefusedReply,
-  SILENT_LEADER_MS,
 } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { IDLE_MS } from './read-snapshot-tracker.js'
-import { BUSY_INTERVAL_MS, BUSY_TURNS_MAX, REFRESH_MS, SILENT_MS, TimestampClient } from './timestamp-client.js'
+import { BUSY_INTERVAL_MS, BUSY_TURNS_MAX, TimestampClient } from './timestamp-client.js'
 import { CLIENT_TIMESTAMPS_MAX } from './timestamp-oracle.js'
 import type { TimestampClaim } from './timestamp-source.js'
 
@@ -232,7 +239,7 @@ describe('the timestamp client', () => {
     const s = setUp()
     s.client.start(7)
     s.sent(0).answer(8, 3)
-    await s.pass(REFRESH_MS - 1)
+    await s.pass(ORACLE_REPORT_INTERVAL_MS - 1)
     expect(s.requests.length).toBe(1)
     await s.pass(2)
     expect(s.sent(1).request).toMatchObject({
@@ -254,7 +261,7 @@ describe('the timestamp client', () => {
     await s.pass(1)
     expect(s.requests[1]?.request).toMatchObject({ count: 0, oldestSnapshot: 500 })
     s.sent(1).answer(600)
-    await s.pass(REFRESH_MS - 2)
+    await s.pass(ORACLE_REPORT_INTERVAL_MS - 2)
     expect(s.requests.length).toBe(2)
     s.client.close()
   })
@@ -357,11 +364,11 @@ it('a timestamp client reports when the oracle falls silent and when it answers 
   const s = setUp()
   s.client.start()
   s.sent(0).answer(10)
-  await s.pass(REFRESH_MS)
+  await s.pass(ORACLE_REPORT_INTERVAL_MS)
   s.sent(1)
-  await s.pass(SILENT_MS - REFRESH_MS)
+  await s.pass(SILENT_ORACLE_MS - ORACLE_REPORT_INTERVAL_MS)
   expect([s.client.isSilent, s.silences]).toEqual([false, []])
-  await s.pass(2 * REFRESH_MS)
+  await s.pass(2 * ORACLE_REPORT_INTERVAL_MS)
   expect(s.client.isSilent).toBe(true)
   expect(s.silences.length).toBeGreaterThan(0)
   s.sent(s.requests.length).answer(20)
@@ -550,8 +557,8 @@ it('soon reports the timestamps that it has issued without a request, and then f
   const { client, clock, requests, sent, pass } = setUp(undefined, { issueAlone: () => 50 })
   client.tryIssue(2)
   expect(sent(0).request).toMatchObject({ count: 0, oldestSnapshot: 52 })
-  expect(clock.now()).toBeLessThan(REFRESH_MS / 10)
+  expect(clock.now()).toBeLessThan(ORACLE_REPORT_INTERVAL_MS / 10)
   sent(0).answer(52)
-  await pass(REFRESH_MS)
+  await pass(ORACLE_REPORT_INTERVAL_MS)
   expect(requests).toHaveLength(1)
 })

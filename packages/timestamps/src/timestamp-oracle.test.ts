@@ -1,10 +1,10 @@
-import { CLIENT_IDS_FROM, type Key, silentLogger, type Version } from '@cordillera/base'
+import { CLIENT_IDS_FROM, type Key, SILENT_EMPTY_REPORTER_MS, silentLogger, type Version } from '@cordillera/base'
 import { ManualClock } from '@cordillera/base/testing'
 import { SafePoint, type VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { decodeOracleRecord, encodeOracleRecord } from './oracle-record.js'
 import { refreshSafePoint } from './refresh-safe-point.js'
-import { SILENT_EMPTY_MS, SILENT_MS, UNHEARD_MS } from './safe-point-calculator.js'
+import { SILENT_MS, UNHEARD_MS } from './safe-point-calculator.js'
 import { CLIENT_TIMESTAMPS_MAX, ORACLE_KEY, type SystemRange, TimestampOracle } from './timestamp-oracle.js'
 import type { TimestampWaiter } from './timestamp-source.js'
 
@@ -617,7 +617,7 @@ describe('the safe point', () => {
     oracle.issue(requestFor(0, 3, 60, true))
     await range.pass(1_000)
     expect(range.record).toMatchObject({ safePoint: SafePoint.of(40), holders: [3] })
-    await range.pass(SILENT_EMPTY_MS)
+    await range.pass(SILENT_EMPTY_REPORTER_MS)
     oracle.issue(requestFor(1, 1, 90, false))
     await range.pass(1_000)
     expect(range.record.safePoint.highest).toBe(60)

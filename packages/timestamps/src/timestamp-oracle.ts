@@ -6,6 +6,7 @@ import {
   type Key,
   type Logger,
   type NodeId,
+  ORACLE_WAIT_MS_MAX,
   type Term,
   type Timer,
   type Version,
@@ -91,8 +92,6 @@ const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
  * wait, and expiries stay accurate.
  */
 const EARLY_MS_MAX = 10
-/** Requests are refused while replies wait this long, so that callers do not give up on the node. */
-const WAIT_MS_MAX = 500
 /** A clock beyond this time (the year 2112) is ignored. It would leave too few timestamps. */
 const TIME_MAX = 2 ** 52
 /** Time never comes back, so a longer leap needs the clock of a second machine. */
@@ -361,7 +360,7 @@ export class TimestampOracle {
   }
 
   #take(state: LeaderState, count: number): Version {
-    if (waitMsOf(state, 0) > WAIT_MS_MAX) return 0
+    if (waitMsOf(state, 0) > ORACLE_WAIT_MS_MAX) return 0
     this.#releaseIfRoomIsBack(state)
     if (state.next + count - 1 > state.bound && state.writing === 0) {
       state.missedBounds++

@@ -1,4 +1,5 @@
 import type { Problem } from '@cordillera/api'
+import { CONSOLE_TIMEOUT_MS } from '@cordillera/base'
 import { type Params, withParams } from './browser.js'
 import { createStore } from './store.js'
 
@@ -23,9 +24,6 @@ export interface RequestOptions {
   readonly signal?: AbortSignal
 }
 
-/** A node's own error names the cause, but may take two waits of eight seconds for the driver. */
-export const TIMEOUT_MS = 30_000
-
 export const isDemo = createStore(false)
 
 /** The token lives only as long as the tab. */
@@ -42,7 +40,7 @@ export function setToken(token: string | null): void {
 
 /** Sends one request, and never retries it. Throws a {@link ApiRequestError}. */
 export async function send(path: string, options: RequestOptions = {}): Promise<Response> {
-  const { params, headers, signal = AbortSignal.timeout(TIMEOUT_MS), ...rest } = options
+  const { params, headers, signal = AbortSignal.timeout(CONSOLE_TIMEOUT_MS), ...rest } = options
   const token = readToken()
   const outcome = (options.method ?? 'GET') === 'GET' ? '' : '; the change may have taken effect'
   const response = await fetch(withParams(`..${path}`, params), {
@@ -72,7 +70,7 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
 export async function getJson<T>(
   path: string,
   params: Params = {},
-  timeoutMs = TIMEOUT_MS,
+  timeoutMs = CONSOLE_TIMEOUT_MS,
   cancel?: AbortSignal,
 ): Promise<T> {
   const signal = AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(cancel ? [cancel] : [])])
@@ -84,7 +82,7 @@ export async function sendJson<T>(
   path: string,
   body: object = {},
   params: Params = {},
-  timeoutMs = TIMEOUT_MS,
+  timeoutMs = CONSOLE_TIMEOUT_MS,
 ): Promise<T> {
   const headers = { 'Content-Type': 'application/json' }
   const signal = AbortSignal.timeout(timeoutMs)

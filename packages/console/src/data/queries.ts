@@ -1,9 +1,10 @@
 import type { OperatorInfo, Overview, Whoami } from '@cordillera/api'
+import { CONSOLE_TIMEOUT_MS } from '@cordillera/base'
 import { QueryCache, QueryClient, type UseQueryResult, useQuery } from '@tanstack/react-query'
 import { createContext, useContext, useEffect, useState } from 'react'
 import { type Cluster, clusterOf } from '../model/cluster.js'
 import { isPaused, type Params } from './browser.js'
-import { ApiRequestError, getJson, TIMEOUT_MS } from './http.js'
+import { ApiRequestError, getJson } from './http.js'
 
 export const WHOAMI_PATH = '/v1/whoami'
 
@@ -50,7 +51,8 @@ export function usePoll<T>(path: string, { params = {}, everyMs, enabled = true,
     queryKey: [path, params],
     // A browser opens only six connections, so the slow polls of a closed page must give up theirs.
     queryFn: ({ queryKey, signal }) => {
-      const get = (more: Params = {}): Promise<T> => getJson<T>(path, { ...params, ...more }, TIMEOUT_MS, signal)
+      const get = (more: Params = {}): Promise<T> =>
+        getJson<T>(path, { ...params, ...more }, CONSOLE_TIMEOUT_MS, signal)
       const last = queryClient.getQueryData<T>(queryKey)
       return update === undefined || last === undefined ? get() : update(last, get)
     },

@@ -1,4 +1,5 @@
 import type { MetricHistory, NodeCommand, OverviewNode } from '@cordillera/api'
+import { CONSOLE_PLAN_TIMEOUT_MS } from '@cordillera/base'
 import { ChartLine, Layers, SearchX, Server } from 'lucide-react'
 import { useMemo, useState } from 'react'
 import { route, setParams } from '../data/browser.js'
@@ -21,7 +22,7 @@ import { Badge, Button, Card, Choice, Empty, Field, IconBadge, Loaded, PageHead,
 import { Chart } from '../parts/chart.js'
 import { ConsoleLink, Findings, IdLink } from '../parts/cluster-parts.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
-import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
+import { ForceChoice } from '../parts/force-choice.js'
 
 export function NodesPage({ cluster }: { cluster: Cluster }) {
   const machines = cluster.members.filter(({ machine }) => machine === undefined)
@@ -201,7 +202,13 @@ function NodeDialog({ nodeId, kind }: { nodeId: number; kind: NodeCommand }) {
       isDangerous={isDangerous}
       isReady={!isDangerous || typed.trim() === `${nodeId}`}
       run={() =>
-        sendJson('POST', `/v1/admin/nodes/${nodeId}/${kind}`, {}, params, isDangerous ? PLANNED_TIMEOUT_MS : undefined)
+        sendJson(
+          'POST',
+          `/v1/admin/nodes/${nodeId}/${kind}`,
+          {},
+          params,
+          isDangerous ? CONSOLE_PLAN_TIMEOUT_MS : undefined,
+        )
       }
     >
       {isDangerous && (

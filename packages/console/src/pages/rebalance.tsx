@@ -1,4 +1,5 @@
 import type { RebalancePlan, RebalanceStatus } from '@cordillera/api'
+import { CONSOLE_PLAN_TIMEOUT_MS } from '@cordillera/base'
 import { useMutation } from '@tanstack/react-query'
 import { LifeBuoy, LoaderCircle, Pause, Play, Split } from 'lucide-react'
 import { sendJson } from '../data/http.js'
@@ -7,7 +8,6 @@ import type { Cluster } from '../model/cluster.js'
 import { Age, Badge, Button, Card, Failure, Field, Loaded, PageHead } from '../parts/basics.js'
 import { Findings } from '../parts/cluster-parts.js'
 import { dialog } from '../parts/dialog.js'
-import { PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
 import { REBALANCE_PATH, RemainingWork, StatusCard } from '../parts/forecast.js'
 import { BarLegend, NodeBars } from '../parts/node-bars.js'
 import { RunningCopies } from '../parts/running-copies.js'
@@ -64,7 +64,7 @@ function Plan({ cluster }: { cluster: Cluster }) {
       const numbers = (name: string) => `${form.get(name)}`.match(/\d+/g)?.map(Number)
       const [add, replicas] = [numbers('add')?.[0], numbers('replicas')?.[0]]
       const change = { add, remove: numbers('remove'), set: { replicas } }
-      return sendJson<RebalancePlan>('POST', `${REBALANCE_PATH}/plan`, change, {}, PLANNED_TIMEOUT_MS)
+      return sendJson<RebalancePlan>('POST', `${REBALANCE_PATH}/plan`, change, {}, CONSOLE_PLAN_TIMEOUT_MS)
     },
   })
   const data = plannedNodes === nodes ? answer : undefined

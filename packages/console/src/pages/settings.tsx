@@ -1,5 +1,12 @@
 import type { AccessInfo, UpgradeInfo } from '@cordillera/api'
-import { formatSetting, readField, settingParser, showKey, whyNotReplicaCount } from '@cordillera/base'
+import {
+  CONSOLE_PLAN_TIMEOUT_MS,
+  formatSetting,
+  readField,
+  settingParser,
+  showKey,
+  whyNotReplicaCount,
+} from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { LockOpen } from 'lucide-react'
 import { useEffect, useState } from 'react'
@@ -11,7 +18,7 @@ import { prefixOf } from '../model/rights.js'
 import { Badge, Button, Card, Command, Empty, Loaded, PageHead } from '../parts/basics.js'
 import { Advice, IdLink } from '../parts/cluster-parts.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
-import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force-choice.js'
+import { ForceChoice } from '../parts/force-choice.js'
 import { useUnfinished } from '../parts/unfinished.js'
 
 const PATH = '/v1/admin/settings'
@@ -188,7 +195,7 @@ function SaveDialog({ before, changes, isReset = false, onSaved }: SaveDialogPro
       verb="Save"
       run={async () => {
         const params = isForced ? { force: 'true' } : {}
-        const saved = await sendJson('PUT', PATH, patch, params, isPlanned ? PLANNED_TIMEOUT_MS : undefined)
+        const saved = await sendJson('PUT', PATH, patch, params, isPlanned ? CONSOLE_PLAN_TIMEOUT_MS : undefined)
         queryClient.setQueryData([PATH, {}], saved)
         void queryClient.invalidateQueries({ queryKey: [CHOSEN_PATH] })
         onSaved()

@@ -1,6 +1,3 @@
-/** For requests that make a plan. The cluster allows a plan 50 s, and its own error should show. */
-export const PLANNED_TIMEOUT_MS = 65_000
-
 /** Lets an administrator make a change whose plan fails. */
 export function ForceChoice({ isForced, onChange }: { isForced: boolean; onChange(isForced: boolean): void }) {
   return (

@@ -1,14 +1,17 @@
-import { ignoreCoded, ignoreMismatch, sleep } from '@cordillera/base'
+import { assertShorter, ignoreCoded, ignoreMismatch, sleep } from '@cordillera/base'
 import type { EtcdBackend } from '../etcd-backend.js'
 import { decodeNumber, ELECTED_ROW, encodeNumber } from '../rows.js'
 
-/** Each heartbeat is a write, even in an idle cluster. Three fit into `SILENCE.ms`. */
+/** How often the winner rewrites the row. Each heartbeat is a write, even in an idle cluster. */
 const HEARTBEAT_MS = 2_000
-/** The others take over after this silence, plus ten times what their own read of the row takes. */
-const SILENCE = { ms: 7_000, reads: 10 }
+/** The others take over after this silence, plus the time of this many reads of the row. */
+const SILENCE_MS = 7_000
+const SILENCE_READS = 10
+// One late heartbeat does not replace the winner.
+assertShorter(2 * HEARTBEAT_MS, SILENCE_MS)
 /** Generous, because a failed call ends the term, and the next one must read all leases again. */
 const CALL_MS = 10_000
-/** Short, because a shutdown waits for it. If it fails, the others take over after `SILENCE`. */
+/** Short, because a shutdown waits for it. If it fails, the others take over after `SILENCE_MS`. */
 const RESIGN_MS = 2_000
 
 /**
@@ -69,7 +72,7 @@ export class LeaseReaperElection {
     const row = await this.#backend.get(ELECTED_ROW, askedMs + CALL_MS)
     const [version, nowMs] = [row?.version ?? 0, clock.now()]
     if (version !== this.#seen.version) this.#seen = { version, atMs: nowMs }
-    const isSilent = nowMs - this.#seen.atMs >= SILENCE.ms + SILENCE.reads * (nowMs - askedMs)
+    const isSilent = nowMs - this.#seen.atMs >= SILENCE_MS + SILENCE_READS * (nowMs - askedMs)
     const isTaken = row !== undefined && decodeNumber(row.value) !== this.#id && !isSilent
     this.#mayOwnRow = !isTaken
     if (isTaken || !this.#isCandidate) return false

@@ -1,4 +1,11 @@
-import { hasCode, keyFromBytes, keyToBytes, type MemoryReservation, Semaphore } from '@cordillera/base'
+import {
+  hasCode,
+  keyFromBytes,
+  keyToBytes,
+  LEADERLESS_WATCH_MS,
+  type MemoryReservation,
+  Semaphore,
+} from '@cordillera/base'
 import { type KeySpan, shortenBound } from '@cordillera/ranges'
 import type { Caller } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
@@ -10,8 +17,6 @@ import { type SharedWatchState, type StreamContext, throughOutages, Watcher } fr
 
 /** At `WATCH_BYTES` each, idle watches take about 60 MiB per stream and 300 MiB per node. */
 export const WATCHES_MAX = { stream: 10_000, node: 50_000 } as const
-/** Longer than an election, because Kubernetes lists everything again when its stream ends. */
-const NO_LEADER_MS = 10_000
 const NO_WATCH = -1n
 const NO_MEMORY = 'cordillera: the node has no memory left for more watches; watch a common prefix'
 /** An estimate of the memory that an idle watch takes, besides its bounds. */
@@ -34,7 +39,7 @@ export class WatchStream {
 
   /** If it `requiresLeader`, a long outage ends the stream. Otherwise the stream waits. */
   constructor(shared: SharedWatchState, sink: WatchSink, caller: Caller, requiresLeader: boolean) {
-    const stallMs = requiresLeader ? NO_LEADER_MS : Number.POSITIVE_INFINITY
+    const stallMs = requiresLeader ? LEADERLESS_WATCH_MS : Number.POSITIVE_INFINITY
     this.#context = { shared, sender: new WatchResponseSender(sink), caller, stallMs }
     this.#sink = sink
     this.#memory = shared.budget.streams.open(caller.login?.user)
@@ -148,7 +153,9 @@ export class WatchStream {
     const { sender, stallMs } = this.#context
     if (sender.isClosed) return
     this.close()
-    this.#sink.fail(stallMs === NO_LEADER_MS && hasCode(error, 'UNAVAILABLE') ? etcdError('noLeader', error) : error)
+    this.#sink.fail(
+      stallMs === LEADERLESS_WATCH_MS && hasCode(error, 'UNAVAILABLE') ? etcdError('noLeader', error) : error,
+    )
   }
 }
 

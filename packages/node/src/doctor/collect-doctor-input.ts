@@ -1,12 +1,10 @@
-import { type Clock, type NodeId, sleep } from '@cordillera/base'
+import { type Clock, DOCTOR_COLLECT_MS, type NodeId, sleep } from '@cordillera/base'
 import type { NodeReportCollector } from '../status/node-report-collector.js'
 import { DoctorInput } from './doctor-input.js'
 
-/** Leaves the command enough of its five seconds to ask silent nodes over HTTP. */
-const COLLECT_MS = 3_000
 /** In a shorter round, a healthy but busy node could miss the deadline and look silent. */
 const ROUND_MS_MIN = 700
-/** Gives links time to come up or break, and leaves room for several rounds in `COLLECT_MS`. */
+/** Gives links time to come up or break, and leaves room for several rounds. */
 const PAUSE_MS = 200
 
 /**
@@ -18,7 +16,7 @@ export async function collectDoctorInput(
   clock: Clock,
   self: NodeId,
 ): Promise<DoctorInput> {
-  const deadlineMs = clock.now() + COLLECT_MS
+  const deadlineMs = clock.now() + DOCTOR_COLLECT_MS
   for (;;) {
     const input = new DoctorInput(await reports.healthView(deadlineMs - clock.now()), self, clock.wallMs())
     if (input.isClear || deadlineMs - clock.now() < PAUSE_MS + ROUND_MS_MIN) return input

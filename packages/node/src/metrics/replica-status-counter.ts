@@ -1,3 +1,4 @@
+import { LEADERLESS_REPLICA_MS } from '@cordillera/base'
 import { effectiveReplicas } from '@cordillera/placement'
 import type { Replica } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'
@@ -11,16 +12,13 @@ interface ReplicaStatusCounterDeps extends Pick<HealthContext, 'clock' | 'rpc' |
 export interface ReplicaCounts {
   readonly leaders: number
   readonly quiescent: number
-  /** Replicas that have had no leader for {@link LEADERLESS_MS}. */
+  /** Replicas that have had no leader for {@link LEADERLESS_REPLICA_MS}. */
   readonly withoutLeader: number
   /** This and the next two cover only the ranges that this node leads. */
   readonly underReplicated: number
   readonly zoneLossUnsafe: number
   readonly lagEntriesMax: number
 }
-
-/** Longer than an ordinary election. */
-const LEADERLESS_MS = 10_000
 
 /** Counts this node's replicas by condition. It asks no other node, so it needs no quorum. */
 export class ReplicaStatusCounter {
@@ -64,7 +62,7 @@ export class ReplicaStatusCounter {
       lagEntriesMax: 0,
     }
     for (const sinceMs of this.#leaderlessSinceMs.values()) {
-      if (clock.now() - sinceMs >= LEADERLESS_MS) counts.withoutLeader++
+      if (clock.now() - sinceMs >= LEADERLESS_REPLICA_MS) counts.withoutLeader++
     }
     for (const replica of replicas.replicas()) {
       if (replica.core.quiescent) counts.quiescent++

@@ -1,4 +1,4 @@
-import { type Clock, type NodeId, type RangeId, SweepSchedule, waitAtMost } from '@cordillera/base'
+import { type Clock, LEADER_HANDOVER_MS, type NodeId, type RangeId, SweepSchedule, waitAtMost } from '@cordillera/base'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { MultiRaftHost, Replica } from '@cordillera/replicas'
@@ -17,8 +17,6 @@ export interface LeaderReachabilityDeps {
   readonly finder: Pick<RangeFinder, 'refresh' | 'findHolder'>
 }
 
-/** Long enough to learn of a new leader, and shorter than a request waits for one. */
-const HANDOVER_MS = 3_000
 /** A node that has just started gets this long to find all leaders, before some are enough. */
 const STARTUP_MS = 30_000
 /** A silent node must not use up the time for a handover. */
@@ -106,7 +104,7 @@ export class LeaderReachability {
 
   #trackHandover(): void {
     const reachesAll = this.canReachAllLeaders
-    const endsMs = this.#deps.clock.now() + HANDOVER_MS
+    const endsMs = this.#deps.clock.now() + LEADER_HANDOVER_MS
     if (reachesAll) this.#startupEndsMs = Number.NEGATIVE_INFINITY
     this.#handoverEndsMs = reachesAll ? undefined : (this.#handoverEndsMs ?? endsMs)
     this.#partialHandoverEndsMs =

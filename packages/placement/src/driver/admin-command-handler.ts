@@ -6,6 +6,7 @@ import {
   type Incarnation,
   ignoreCoded,
   type NodeId,
+  OPERATOR_CONFLICT_WAIT_MS,
   type RangeId,
   sleep,
   unavailable,
@@ -35,13 +36,8 @@ import { awaitCommandsReported } from './await-commands-reported.js'
 import { commands, type RecoveryRequest } from './commands.js'
 import type { PlacementDriver } from './placement-driver.js'
 
-/** Keeps a refused command from spinning, and allows many attempts within `CONFLICT_WAIT_MS`. */
+/** Keeps a refused command from spinning, and allows many attempts while it waits. */
 const PAUSE_MS = 200
-/**
- * How long a command waits for a conflicting operator. This is shorter than `COMMAND_MS`,
- * but long enough for an operator to finish one attempt and notice that it was cancelled.
- */
-const CONFLICT_WAIT_MS = 6_000
 
 type NodeRequest = Exclude<OperatorRequest, RangeOperatorRequest>
 
@@ -89,7 +85,7 @@ export class AdminCommandHandler {
    */
   async #start(request: OperatorRequest): Promise<OperatorRecord> {
     const { driver, clock } = this.#deps
-    const deadlineMs = clock.now() + CONFLICT_WAIT_MS
+    const deadlineMs = clock.now() + OPERATOR_CONFLICT_WAIT_MS
     const drained = request.kind === 'drain' ? await this.#incarnationOf(request.nodeId) : undefined
     const target: OperatorSubject = isRangeRequest(request) ? `range ${request.rangeId}` : `node ${request.nodeId}`
     // The same task, if another caller started it first. A second merge would take the next range.
@@ -143,7 +139,7 @@ export class AdminCommandHandler {
     const other = operators.of(`range ${rangeId}`)
     if (other !== undefined) {
       await operators.cancel(other.operatorId, 'its range is being recovered').catch(ignoreCoded)
-      await operators.await(other.operatorId, CONFLICT_WAIT_MS).catch(ignoreCoded)
+      await operators.await(other.operatorId, OPERATOR_CONFLICT_WAIT_MS).catch(ignoreCoded)
     }
     return await operators.start({ kind: 'recover', rangeId, after, fingerprint }, BY_COMMAND).catch(rejectAsPassing)
   }

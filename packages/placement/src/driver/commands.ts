@@ -1,10 +1,9 @@
+import { DRIVER_COMMAND_MS } from '@cordillera/base'
 import { type RpcMethod, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { finishedSplitSchema, type OperatorRecord, operatorSchema } from '../operators/operator.js'
 import { operatorRequestSchema } from '../operators/operator-info.js'
 
-/** Longer than the driver waits within a command, so that its own answer arrives first. */
-export const COMMAND_MS = 8_000
 /** Long enough to poll the range's nodes and to cancel its running operator. */
 const RECOVER_COMMAND_MS = 20_000
 /** Short, because a health check waits for it. */
@@ -14,7 +13,7 @@ export function command<Request, Reply>(
   name: string,
   request: v.GenericSchema<unknown, Request>,
   reply: v.GenericSchema<unknown, Reply>,
-  timeoutMs = COMMAND_MS,
+  timeoutMs = DRIVER_COMMAND_MS,
 ): RpcMethod<Request, Reply> {
   return { name, request, reply, timeoutMs }
 }

@@ -6,6 +6,8 @@ import {
   ignoreCoded,
   type Logger,
   notFound,
+  OPERATOR_ATTEMPT_MS,
+  OPERATOR_PAUSE_MS,
   roughDuration,
   sleep,
   type Version,
@@ -54,13 +56,6 @@ interface RunningOperator extends Stored {
 /** The reason of an operator that a user has started. */
 export const BY_COMMAND = 'by command'
 const PREFIX = systemKey('operator')
-/**
- * Cancellation and the deadline are checked between attempts. So this must stay below the driver's
- * `CONFLICT_WAIT_MS`.
- */
-const ATTEMPT_MS = 5_000
-/** Keeps a failing step from spinning. With `ATTEMPT_MS`, it fits into `CONFLICT_WAIT_MS`. */
-const PAUSE_MS = 300
 /** Commands count separately, so that a wave of automatic operators cannot displace them. */
 export const FINISHED_MAX = 200
 const FINAL_CODES: readonly string[] = ['CONFLICT', 'BAD_REQUEST', 'NOT_FOUND']
@@ -234,7 +229,7 @@ export class OperatorController {
     const running = this.#running.get(operatorId)
     if (running === undefined) {
       // Nothing here wakes the caller while the operator waits for its subject, so it must poll.
-      if (record.state === 'running') await sleep(this.#deps.clock, Math.min(timeoutMs, PAUSE_MS))
+      if (record.state === 'running') await sleep(this.#deps.clock, Math.min(timeoutMs, OPERATOR_PAUSE_MS))
       return record
     }
     await waitAtMost(this.#deps.clock, timeoutMs, running.ended.promise)
@@ -315,7 +310,7 @@ export class OperatorController {
     while (!this.#isClosed) {
       if (running.record.isCancelled || clock.now() >= stalledAtMs) return this.#giveUp(running)
       try {
-        const result = await actions.perform(task, ATTEMPT_MS)
+        const result = await actions.perform(task, OPERATOR_ATTEMPT_MS)
         const step = alreadyHolds === undefined ? 'done' : `nothing to do: ${alreadyHolds}`
         return this.#end(running, { state: 'done', step, ...(result && { result }) })
       } catch (error) {
@@ -334,7 +329,7 @@ export class OperatorController {
         if (!running.record.isCancelled) running.record = { ...running.record, step: error.message, deadlineMs }
         logger.debug('operator-retried', { operatorId: running.record.operatorId, ...failure })
       }
-      await sleep(clock, PAUSE_MS)
+      await sleep(clock, OPERATOR_PAUSE_MS)
     }
   }
 
@@ -359,7 +354,7 @@ export class OperatorController {
         logger.debug('operator-end-not-written', { operatorId: ended.operatorId, error: String(error) })
         const isMismatch = hasCode(error, 'VERSION_MISMATCH')
         if (isMismatch && !(await this.#isStoredAsRunning(running).catch(() => true))) break
-        await sleep(clock, PAUSE_MS)
+        await sleep(clock, OPERATOR_PAUSE_MS)
       }
     }
     if (this.#isClosed) return

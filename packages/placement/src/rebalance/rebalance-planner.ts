@@ -1,5 +1,5 @@
 import type { RebalancePlan, RebalancePlanRequest } from '@cordillera/api'
-import { type Clock, CordilleraError, type NodeId } from '@cordillera/base'
+import { type Clock, CordilleraError, FORECAST_MS_MAX, type NodeId } from '@cordillera/base'
 import { inSlices } from '../driver/in-slices.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { ClusterState } from '../rules/cluster-state.js'
@@ -9,9 +9,6 @@ import { mustSplitFirst } from '../rules/split-first.js'
 import { faultBlockers, holdOf, isLasting, waitBlockers, withChange } from './blockers.js'
 import { nodeFigures } from './node-figures.js'
 import { PendingSplitFinder } from './pending-split-finder.js'
-
-/** A forecast gives up after this long, and reports the work that it has found. */
-export const FORECAST_MS_MAX = 25_000
 
 /** Works out what the rules would do, now or after a change. */
 export class RebalancePlanner {

@@ -6,6 +6,7 @@ import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
 import type { ReplicaLifecycle } from '../replica-lifecycle.js'
 import type { ReplicaRegistry } from '../replica-registry.js'
+import { ALIVE_MS } from './snapshot-timeouts.js'
 
 interface Stream {
   /** 0 if the link was lost during installation. */
@@ -33,11 +34,6 @@ const STREAMS_MAX = 1
  * link.
  */
 const CREDITS = 2
-/**
- * Interval of keep-alive messages during installation. Many fit into the minute after which the
- * sender gives up.
- */
-const ALIVE_MS = 5_000
 /**
  * A silent sender loses its turn after this time. All other snapshots wait for it, so this is
  * shorter than the sender's timeout.

@@ -13,6 +13,7 @@ import type { SnapshotCredit, SnapshotEnded, SnapshotMessage } from '@cordillera
 import { isReadFailure, type OutgoingSnapshot } from '@cordillera/storage'
 import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
+import { IDLE_TIMEOUT_MS, OFFER_MS } from './snapshot-timeouts.js'
 
 interface Stream {
   readonly id: number
@@ -47,16 +48,12 @@ interface Follower {
   readonly until: number
 }
 
-/** A cancelled snapshot starts again from the beginning, so a silent receiver gets a long time. */
-const IDLE_TIMEOUT_MS = 60_000
 /**
  * Once an attempt has failed, the sender keeps the receiver waiting this long while it reads one
  * chunk. The first and the last verify all tables of the range, which can outlast the receiver's
  * timeout every time. The limit keeps a stalled disk from blocking the receiver's other snapshots.
  */
 const READ_MS_MAX = 180_000
-/** An offer is repeated this often, well within {@link IDLE_TIMEOUT_MS}. */
-const OFFER_MS = 5_000
 /**
  * How long the entries after an installed snapshot are kept for a receiver that gains no ground.
  * They pin the log, but without them it needs another snapshot.

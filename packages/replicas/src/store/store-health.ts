@@ -1,3 +1,5 @@
+import { SLOW_SYNC_MS } from '@cordillera/base'
+
 /**
  * The condition of a disk, judged by its sync times and by its flushes.
  *
@@ -29,8 +31,7 @@ export interface StoreHealthLimits {
 }
 
 export const defaultStoreHealthLimits: StoreHealthLimits = {
-  /** Above a good disk's sync time under load, and well below an election timeout. */
-  slowSyncMs: 250,
+  slowSyncMs: SLOW_SYNC_MS,
   /** One sync just above `slowSyncMs` does not reach this level, but a series does. */
   slowLevelMs: 1_000,
   /**

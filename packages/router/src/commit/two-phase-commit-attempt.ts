@@ -1,16 +1,18 @@
-import { type Cancellation, CordilleraError, every, hasCode, type Key, type Version } from '@cordillera/base'
+import {
+  type Cancellation,
+  CordilleraError,
+  every,
+  hasCode,
+  type Key,
+  TRANSACTION_HEARTBEAT_MS,
+  type Version,
+} from '@cordillera/base'
 import type { Fence, Mutation, ReservationTicket, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
 import { withFence } from '@cordillera/ranges'
 import type { ValidationReader } from '../interactive/read-set.js'
 import type { CommitDeadline } from './commit-deadline.js'
 import { failureOf, isQueued, type StepFailure, type StepOutcome } from './step-outcome.js'
 import { CLEANUP_MS, type TransactionStepSender } from './transaction-step-sender.js'
-
-/**
- * While it validates reads, a coordinator shows this often that it is alive. Several heartbeats fit
- * into the 3 s after which a transaction counts as abandoned.
- */
-const HEARTBEAT_MS = 500
 
 export interface TransactionWrite {
   /** The first key is the primary key. */
@@ -162,7 +164,7 @@ export class TwoPhaseCommitAttempt {
     const { clock, get, scan, validations } = stepSender.deps
     const { cancellation } = this.write
     let aborted: StepFailure | undefined
-    const heartbeat = every(clock, HEARTBEAT_MS, async () => {
+    const heartbeat = every(clock, TRANSACTION_HEARTBEAT_MS, async () => {
       const heartbeatOutcome = await stepSender
         .send(primaryKey, { step: 'stage', transaction }, clock.now() + CLEANUP_MS)
         .catch(failureOf)
@@ -172,7 +174,7 @@ export class TwoPhaseCommitAttempt {
     const leftMs = deadline.atMs - clock.now()
     const nextDeadline = (): number => {
       if (aborted !== undefined) throw aborted.error
-      if (clock.now() + leftMs >= deadline.atMs + HEARTBEAT_MS) deadline.atMs = clock.now() + leftMs
+      if (clock.now() + leftMs >= deadline.atMs + TRANSACTION_HEARTBEAT_MS) deadline.atMs = clock.now() + leftMs
       return deadline.atMs
     }
     validations.add(at)

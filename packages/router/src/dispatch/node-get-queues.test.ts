@@ -1,5 +1,6 @@
+import { SILENT_LEADER_MS } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
-import { DEFERRED, type RangeReply, REQUEST_GAP_MS, SILENT_LEADER_MS } from '@cordillera/rpc'
+import { DEFERRED, type RangeReply, REQUEST_GAP_MS } from '@cordillera/rpc'
 import { expect, test, vi } from 'vitest'
 import { LATE_REPLY_MS } from '../limits.js'
 import { codeOf, keysOf, range, refused, setUp, success } from '../testing/recorded-calls.js'

@@ -1,6 +1,6 @@
-import type { Done, Key, NodeId, Timer } from '@cordillera/base'
+import { type Done, type Key, type NodeId, SILENT_LEADER_MS, type Timer } from '@cordillera/base'
 import type { Descriptor, VersionedValue } from '@cordillera/ranges'
-import { type RangeReply, SILENT_LEADER_MS } from '@cordillera/rpc'
+import type { RangeReply } from '@cordillera/rpc'
 import { countSent } from '../router-stats.js'
 import type { RequestDispatcher, RequestDispatcherDeps } from './request-dispatcher.js'
 

@@ -1,10 +1,9 @@
-import { hasCode, type Key, keyAfter, sleep } from '@cordillera/base'
+import { hasCode, type Key, keyAfter, RESERVATION_MS_MAX, sleep } from '@cordillera/base'
 import {
   clipSpans,
   joinSpans,
   type KeySpan,
   PREFIXED_KEY_BYTES_MAX,
-  RESERVATION_MS_MAX,
   RESERVED_SPANS_MAX,
   type ReservationTicket,
   shortenBound,

@@ -1,4 +1,13 @@
-import { ByteReader, type Incarnation, isClientId, type Logger, NO_BYTES, NONE, type NodeId } from '@cordillera/base'
+import {
+  assertShorter,
+  ByteReader,
+  type Incarnation,
+  isClientId,
+  type Logger,
+  NO_BYTES,
+  NONE,
+  type NodeId,
+} from '@cordillera/base'
 import { FRAME_HEAD_BYTES, malformed, RecordKind } from '../codec/record.js'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport.js'
 import { ConnectivityGraph } from './connectivity-graph.js'
@@ -21,10 +30,12 @@ import {
 const OPEN_AFTER_TICKS = 5
 /** A second gives an attempt time to cross all relays and return before the next route is tried. */
 const OPEN_AGAIN_TICKS = 10
-/** Three probes fit into {@link SILENT_TICKS}, so one late answer does not end a trial. */
+/** How often a connection on trial is probed. */
 const PROBE_TICKS = 3
 /** A direct connection on trial may be silent for a second, like a link that is in use. */
 const SILENT_TICKS = 10
+// One late answer does not end a trial.
+assertShorter(2 * PROBE_TICKS, SILENT_TICKS)
 /** A failed direct connection is ignored for this long. */
 const AVOID_TICKS = 20
 /** A direct connection must work this long to replace a relay. Each relapse doubles the time. */

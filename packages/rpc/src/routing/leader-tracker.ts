@@ -1,16 +1,9 @@
-import type { Clock, NodeId, Random, Timer } from '@cordillera/base'
+import { type Clock, LEADER_BACKOFF_MS_MAX, type NodeId, type Random, type Timer } from '@cordillera/base'
 import type { ReplicaDescriptor } from '@cordillera/ranges'
 import type { RefusedReply } from '../range-request.js'
 
-/**
- * After this long without a reply, a sender looks for another leader. It is longer than a
- * slow fsync and shorter than a client's timeout.
- */
-export const SILENT_LEADER_MS = 1_000
 /** Short, because a leadership transfer or a split ends within a few round trips. */
 const BACKOFF_MIN_MS = 10
-/** Well below an election timeout, so that a request finds a new leader soon after it wins. */
-const BACKOFF_MAX_MS = 250
 
 /**
  * Where to send the next request, given how the last one ended.
@@ -166,7 +159,7 @@ export function stepAfterRefusal(
 
 /** `jitter` is between 0 and 1. */
 export function backoffMs(earlierPauses: number, jitter: number): number {
-  return (Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** earlierPauses) * (1 + jitter)) / 2
+  return (Math.min(LEADER_BACKOFF_MS_MAX, BACKOFF_MIN_MS * 2 ** earlierPauses) * (1 + jitter)) / 2
 }
 
 export interface LeaderCandidates {

@@ -1,7 +1,7 @@
-import type { Clock, Key, NodeId, Random, RangeId } from '@cordillera/base'
+import { type Clock, type Key, type NodeId, type Random, type RangeId, SILENT_LEADER_MS } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '../range-request.js'
-import { LeaderTracker, type LeaderTrackerDeps, SILENT_LEADER_MS } from './leader-tracker.js'
+import { LeaderTracker, type LeaderTrackerDeps } from './leader-tracker.js'
 import { RangeDescriptorCache } from './range-descriptor-cache.js'
 
 /**

@@ -1,5 +1,13 @@
 import type { Socket } from 'node:net'
-import type { Clock, Logger, LoopbackGuard, MemoryBudget, Random, Tls } from '@cordillera/base'
+import {
+  assertShorter,
+  type Clock,
+  type Logger,
+  type LoopbackGuard,
+  type MemoryBudget,
+  type Random,
+  type Tls,
+} from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import type { TransportHandlers } from '../transport.js'
 import type { Address } from './address.js'
@@ -28,11 +36,17 @@ export interface TransportLimits {
   readonly closeMs: number
 }
 
+/** The default time for a handshake. TCP repeats a lost first packet after a second. */
+const HANDSHAKE_MS = 3_000
+/** How long the peer port waits for the headers of a request. */
+export const HEADERS_TIMEOUT_MS = 5_000
+// A node does not hang up on a peer that still waits for its handshake.
+assertShorter(HANDSHAKE_MS, HEADERS_TIMEOUT_MS)
+
 export const defaultTransportLimits: TransportLimits = {
   /** Four of the largest frames fit. */
   queueBytesMax: 64 * 1024 * 1024,
-  /** Allows for a lost first packet, which TCP repeats after a second. */
-  handshakeMs: 3_000,
+  handshakeMs: HANDSHAKE_MS,
   /** Any sender can start handshakes, so they get only a small part of the connections. */
   handshakesMax: 128,
   /** Each connection takes a file descriptor, which the disk needs too. */

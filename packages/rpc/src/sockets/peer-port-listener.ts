@@ -8,6 +8,7 @@ import { type Address, formatAddress } from './address.js'
 import { refuseUpgrade, type UpgradeRequest } from './client-relay.js'
 import { CLIENT_PATH, OTHER_USER_HEADER, PEER_PATH, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
 import { MessageSocket } from './message-socket.js'
+import { HEADERS_TIMEOUT_MS } from './options.js'
 import type { ThrottledLogger } from './throttled-logger.js'
 import { SOCKET_OPTIONS, WebSocketServer } from './ws.js'
 
@@ -28,8 +29,6 @@ interface ListenerEvents {
 
 /** Each fragment is an object in memory, and no client of ours fragments its messages. */
 const CLIENT_OPTIONS = { maxPayload: CLIENT_FRAME_BYTES_MAX, maxFragments: 16 }
-/** Longer than a peer waits for its dial, so that only stalled connections meet it. */
-const HEADERS_TIMEOUT_MS = 5_000
 /** An upgrade request needs a few hundred bytes. The rest is for headers that proxies add. */
 const HEADER_BYTES_MAX = 8 * 1024
 

@@ -1,5 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises'
-import type { Logger, NodeId } from '@cordillera/base'
+import { type Logger, type NodeId, SUPERVISOR_STOP_TIMEOUT_MS } from '@cordillera/base'
 import type { StartConfig } from '../config/start-config.js'
 import { directoryError } from '../directory/claim-directory.js'
 import { type MachinePlan, siblingConfig } from './machine-plan.js'
@@ -16,8 +16,6 @@ import { SupervisedProcess } from './supervised-process.js'
 
 /** Keeps a crashing process from spinning. Its ranges lack a replica meanwhile. */
 const RESTART_DELAY_MS = 500
-/** Longer than a process takes to leave its balancers, and then to stop or give up. */
-const STOP_TIMEOUT_MS = 30_000
 
 /** Starts, restarts and stops the processes of a machine. See decision 0030. */
 export class Supervisor {
@@ -54,7 +52,10 @@ export class Supervisor {
     if (this.#isStopping) return
     this.#isStopping = true
     for (const child of this.#running) child?.stop(cause)
-    setTimeout(() => this.kill('stop-timed-out'), (this.#plan.first.drainWaitMs ?? 0) + STOP_TIMEOUT_MS).unref()
+    setTimeout(
+      () => this.kill('stop-timed-out'),
+      (this.#plan.first.drainWaitMs ?? 0) + SUPERVISOR_STOP_TIMEOUT_MS,
+    ).unref()
   }
 
   /** Cuts a stop short. */

@@ -1,4 +1,4 @@
-import { hasCode, tooManyOpenFiles, waitAtMost } from '@cordillera/base'
+import { DIRECTORY_CLOSE_TIMEOUT_MS, DRAIN_TIMEOUT_MS, hasCode, tooManyOpenFiles, waitAtMost } from '@cordillera/base'
 import {
   CordilleraNode,
   findUnfinishedRepair,
@@ -35,11 +35,6 @@ interface DirectoryConfig extends Omit<NodeConfig, 'scrubMs' | 'release'> {
 const SCRUB_MS = 24 * 3_600_000
 /** Writes to a deleted directory still succeed, so the node must notice soon and stop. */
 const DIRECTORY_CHECK_MS = 500
-
-/** Together with `HTTP_GRACE_MS`, these must stay below the stop timeout in `start-command.ts`. */
-export const DRAIN_TIMEOUT_MS = 5_000
-/** Ample for a healthy disk. It counts towards the same stop timeout. */
-const CLOSE_TIMEOUT_MS = 3_000
 
 /** The part of startup that servers and standalone nodes share. */
 export async function startInDirectory(
@@ -84,7 +79,7 @@ export async function startInDirectory(
     checkDirectory()
     await node.drain(DRAIN_TIMEOUT_MS)
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
-    await node.close().finally(() => waitAtMost(platform.clock, CLOSE_TIMEOUT_MS, directory.close()))
+    await node.close().finally(() => waitAtMost(platform.clock, DIRECTORY_CLOSE_TIMEOUT_MS, directory.close()))
   }
   try {
     // The node would accept writes, and then wait in its first flush.

@@ -1,4 +1,12 @@
-import { CordilleraError, type Logger, loadLazily, MemoryBudget, waitAtMost } from '@cordillera/base'
+import {
+  CordilleraError,
+  DRAIN_TIMEOUT_MS,
+  HTTP_GRACE_MS,
+  type Logger,
+  loadLazily,
+  MemoryBudget,
+  waitAtMost,
+} from '@cordillera/base'
 import { isGreeting, NODE_METRICS, NodeHealth } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
 import { defaultMultiRaftLimits } from '@cordillera/replicas'
@@ -31,7 +39,7 @@ import { LastExitFile } from './last-exit.js'
 import { loadAddOns } from './load-add-ons.js'
 import { loadConsole } from './load-console.js'
 import { MemoryMonitor } from './memory-monitor.js'
-import { DRAIN_TIMEOUT_MS, type RunningNode, startInDirectory } from './start-in-directory.js'
+import { type RunningNode, startInDirectory } from './start-in-directory.js'
 
 export interface StartedNode extends RunningNode {
   readonly httpAddress: Address
@@ -45,8 +53,6 @@ const LOG = { segmentBytes: 64 << 20, smallSegmentBytes: 8 << 20 }
 /** The common limit of 1,024 would leave room for only about 650 HTTP connections. */
 const OPEN_FILES_WANTED = 4_096
 
-/** See {@link DRAIN_TIMEOUT_MS}. */
-const HTTP_GRACE_MS = 5_000
 /** Closing a file needs a thread of the pool, and a stalled disk may hold all of them. */
 const GUARD_CLOSE_MS = 100
 

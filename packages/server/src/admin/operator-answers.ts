@@ -1,7 +1,13 @@
 import { OperatorAnswerSchema, type OperatorInfo, type WaitQuery } from '@cordillera/api'
-import { badRequest, CordilleraError, type ErrorCode, errorKinds, withinWait } from '@cordillera/base'
+import {
+  badRequest,
+  CordilleraError,
+  type ErrorCode,
+  errorKinds,
+  REQUEST_TIMEOUT_MS,
+  withinWait,
+} from '@cordillera/base'
 import type { FastifyReply } from 'fastify'
-import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { encodeEntry } from '../messages/key-codec.js'
 import { PROBLEM_TYPE, problemOf, sendProblem } from '../messages/problem.js'
 import type { ApiAnswer } from '../routing/api-route.js'
@@ -21,7 +27,7 @@ export function answerCommand(reply: FastifyReply, { wait }: WaitQuery, operator
 }
 
 export function waitMsOf({ wait, timeoutMs }: WaitQuery): number {
-  if (wait) return timeoutMs ?? DEFAULT_TIMEOUT_MS
+  if (wait) return timeoutMs ?? REQUEST_TIMEOUT_MS
   if (timeoutMs === undefined) return 0
   throw badRequest('timeoutMs requires wait=true')
 }

@@ -20,10 +20,9 @@ import {
   TransferLeaderBody,
   WaitQuery,
 } from '@cordillera/api'
-import { badRequest, conflict, notFound } from '@cordillera/base'
+import { badRequest, conflict, notFound, REQUEST_TIMEOUT_MS } from '@cordillera/base'
 import { listKeyspaces, type Span } from '@cordillera/ranges'
 import type { TObject } from 'typebox'
-import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { type ApiRequest, type ApiRoute, idOf, route } from '../routing/api-route.js'
 import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -209,7 +208,7 @@ function scatter({ requestGate, clock }: ServerDeps): ApiRoute {
   async function holdsNothing(caller: ApiRequest['raw'], span: Span): Promise<boolean> {
     if ((await requestGate.node().ranges({ span, limit: 2 })).ranges.length > 1) return false
     const router = requestGate.router(caller)
-    return (await listKeyspaces((plan) => router.scan(plan, clock.now() + DEFAULT_TIMEOUT_MS), [span])).length === 0
+    return (await listKeyspaces((plan) => router.scan(plan, clock.now() + REQUEST_TIMEOUT_MS), [span])).length === 0
   }
   return route({
     method: 'POST',

@@ -1,6 +1,6 @@
 import { type CountAnswer, CountQuery, CountSchema } from '@cordillera/api'
+import { REQUEST_TIMEOUT_MS } from '@cordillera/base'
 import { bucketPrefixes } from '@cordillera/ranges'
-import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { requireConnected } from '../messages/response.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -27,7 +27,7 @@ async function count(
   { raw, query }: ApiRequest<typeof CountQuery>,
   { requestGate, clock }: ServerDeps,
 ): Promise<CountAnswer> {
-  const { timeoutMs = DEFAULT_TIMEOUT_MS } = query
+  const { timeoutMs = REQUEST_TIMEOUT_MS } = query
   const scan = scanOf(query)
   const { keyspace, hashed, start, end } = scan
   const stored = storedSpanOf(scan)

@@ -1,8 +1,8 @@
 import { GET_MANY_KEYS_MAX, GetManyBody, GetManyQuery, GetManySchema } from '@cordillera/api'
-import { CordilleraError, type Key, type MemoryReservation, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, type MemoryReservation, REQUEST_TIMEOUT_MS, type Version } from '@cordillera/base'
 import { keyspacePrefix, type ScanEntry } from '@cordillera/ranges'
 import type { FastifyReply } from 'fastify'
-import { DEFAULT_TIMEOUT_MS, GET_MANY_BODY_BYTES_MAX, GET_MANY_BYTES_MAX } from '../limits.js'
+import { GET_MANY_BODY_BYTES_MAX, GET_MANY_BYTES_MAX } from '../limits.js'
 import { refuseTrailers } from '../messages/conditions.js'
 import { decodeJsonKey } from '../messages/key-codec.js'
 import { type BodyLimit, readBody } from '../messages/request-body.js'
@@ -44,7 +44,7 @@ async function getMany(
   deps: ServerDeps,
 ): Promise<unknown> {
   const { requestGate, clock, slicer } = deps
-  const { keyspace, hashed, encoding = 'text', timeoutMs = DEFAULT_TIMEOUT_MS } = request.query
+  const { keyspace, hashed, encoding = 'text', timeoutMs = REQUEST_TIMEOUT_MS } = request.query
   const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, hashed) ?? DEFAULT_CHOICE) }
   const keys = keysOf(await readBody(request.raw, memory, BODY_LIMIT, clock.now() + timeoutMs), format)
   refuseTrailers(request.raw)

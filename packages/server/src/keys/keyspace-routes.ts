@@ -1,8 +1,7 @@
 import { Count, KeyspacesSchema, ScanQuery, StrictObject } from '@cordillera/api'
-import { badRequest, CordilleraError, type MemoryReservation, prefixEnd } from '@cordillera/base'
+import { badRequest, CordilleraError, type MemoryReservation, prefixEnd, REQUEST_TIMEOUT_MS } from '@cordillera/base'
 import { bucketPrefixes, keyspacePrefix, listKeyspaces } from '@cordillera/ranges'
 import { Type } from 'typebox'
-import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { clientError } from '../messages/problem.js'
 import { requireConnected } from '../messages/response.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
@@ -33,9 +32,9 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
       summary: 'List the keyspaces in which the caller can read an entry',
       answers: { 200: { description: 'The keyspaces, in order.', schema: KeyspacesSchema } },
       handle: async ({ raw }) => {
-        const router = requestGate.admit(raw, [{ start: '', end: null }], 'snapshot', DEFAULT_TIMEOUT_MS)
+        const router = requestGate.admit(raw, [{ start: '', end: null }], 'snapshot', REQUEST_TIMEOUT_MS)
         const spans = logins?.of(raw).readableSpans()
-        return { keyspaces: await listKeyspaces((plan) => router.scan(plan, clock.now() + DEFAULT_TIMEOUT_MS), spans) }
+        return { keyspaces: await listKeyspaces((plan) => router.scan(plan, clock.now() + REQUEST_TIMEOUT_MS), spans) }
       },
     },
     route({
@@ -60,7 +59,7 @@ async function deletePrefix(
   memory: MemoryReservation,
   { requestGate, clock, logins, logger }: ServerDeps,
 ): Promise<object> {
-  const { all = false, timeoutMs = DEFAULT_TIMEOUT_MS, ...selection } = query
+  const { all = false, timeoutMs = REQUEST_TIMEOUT_MS, ...selection } = query
   const scan = scanOf({ ...selection, values: false })
   if (all ? selection.prefix !== undefined : scan.start === '') {
     throw badRequest('give either a prefix that is not empty, or all=true to delete every key of the keyspace')

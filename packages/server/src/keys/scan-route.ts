@@ -1,11 +1,11 @@
 import { Buffer } from 'node:buffer'
 import { Readable } from 'node:stream'
 import { EntrySchema, ProblemSchema, ScanQuery, ScanSchema } from '@cordillera/api'
-import { badRequest, type Logger, type MemoryReservation, SMALL_CALL_BYTES } from '@cordillera/base'
+import { badRequest, type Logger, type MemoryReservation, REQUEST_TIMEOUT_MS, SMALL_CALL_BYTES } from '@cordillera/base'
 import type { ScanResult } from '@cordillera/ranges'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { Type } from 'typebox'
-import { DEFAULT_TIMEOUT_MS, PAGE_BYTES_MAX } from '../limits.js'
+import { PAGE_BYTES_MAX } from '../limits.js'
 import type { TimeSlicer } from '../load/time-slicer.js'
 import { clientError, problemOf } from '../messages/problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
@@ -47,7 +47,7 @@ async function scan(
   const { requestGate, clock, slicer } = deps
   const query = request.query
   const state = scanOf(query)
-  const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
+  const timeoutMs = query.timeoutMs ?? REQUEST_TIMEOUT_MS
   const router = requestGate.admit(request.raw, [storedSpanOf(state)], 'snapshot', timeoutMs)
   const isStream = request.headers.accept?.includes(NDJSON)
   const isResumable = query.resumable ?? true

@@ -1,11 +1,17 @@
 import { finished } from 'node:stream'
 import { StrictObject } from '@cordillera/api'
-import { badRequest, CordilleraError, type ErrorCode, type MemoryReservation } from '@cordillera/base'
+import {
+  badRequest,
+  CordilleraError,
+  type ErrorCode,
+  type MemoryReservation,
+  REQUEST_TIMEOUT_MS,
+} from '@cordillera/base'
 import { withoutTokens } from '@cordillera/ranges'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { type Static, type TObject, type TSchema, Type } from 'typebox'
 import type { Audience } from '../access/login-cache.js'
-import { COMMAND_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
+import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
 import { refuseConditions, refuseTrailers } from '../messages/conditions.js'
 import { problemOf, sendProblem } from '../messages/problem.js'
 import { parseQuery, splitTarget } from '../messages/query.js'
@@ -105,7 +111,7 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { clock, memoryOf, logi
       refuseTrailers(request.raw)
     }
     if (method !== 'GET' && !route.readsBody) {
-      const bytes = await readBody(request.raw, memory, BODY_LIMIT, clock.now() + DEFAULT_TIMEOUT_MS)
+      const bytes = await readBody(request.raw, memory, BODY_LIMIT, clock.now() + REQUEST_TIMEOUT_MS)
       refuseTrailers(request.raw)
       request.body = checkedBody(body ?? NO_BODY, parseJsonBody(bytes))
     }

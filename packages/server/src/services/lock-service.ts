@@ -6,12 +6,12 @@ import {
   type MemoryBudget,
   outOfMemory,
   prefixEnd,
+  REQUEST_TIMEOUT_MS,
   SMALL_CALL_BYTES,
 } from '@cordillera/base'
 import { CoordinationStore, type LockMemory, LockQueueWatcher } from '@cordillera/coordination'
 import type { Access, CallKeys, CallKind } from '@cordillera/ranges'
 import type { LoginCache } from '../access/login-cache.js'
-import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import type { RequestGate } from '../request-gate.js'
 import type { ServedRouter } from '../served-node.js'
 
@@ -43,7 +43,7 @@ export class LockService {
 
   /** Admits the request, and returns the store, limited to the caller's grants. */
   admit(req: IncomingMessage, keys: CallKeys, kind: CallKind): CoordinationStore {
-    this.#requestGate.admit(req, keys, kind, DEFAULT_TIMEOUT_MS)
+    this.#requestGate.admit(req, keys, kind, REQUEST_TIMEOUT_MS)
     return this.#storeOver(() => this.#requestGate.router(req), this.#logins?.of(req).user)
   }
 
@@ -90,7 +90,7 @@ export class LockService {
     const clock = this.#clock
     return new CoordinationStore({
       clock,
-      send: async (call) => call(router(), clock.now() + DEFAULT_TIMEOUT_MS),
+      send: async (call) => call(router(), clock.now() + REQUEST_TIMEOUT_MS),
       watch: (plan) => router().watch({ user, ...WATCH, ...plan }),
       memory: this.#memoryOf(user),
     })
@@ -103,7 +103,7 @@ export class LockService {
       holdDuring: async (read) => {
         const memory = this.#budget.pool('locks', READS_FRACTION).open(user)
         try {
-          return await memory.holdGrowing(this.#clock.now() + DEFAULT_TIMEOUT_MS, read)
+          return await memory.holdGrowing(this.#clock.now() + REQUEST_TIMEOUT_MS, read)
         } catch (error) {
           // The caller cannot divide this request, but the queue shrinks as its entries expire.
           throw hasCode(error, 'BATCH_TOO_LARGE') ? outOfMemory() : error

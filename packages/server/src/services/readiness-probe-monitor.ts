@@ -1,4 +1,4 @@
-import { type Clock, sleep } from '@cordillera/base'
+import { BALANCER_WAIT_MS_MAX, type Clock, sleep } from '@cordillera/base'
 
 /** Checks that follow each other more closely count as one. */
 const BURST_MS = 250
@@ -12,8 +12,6 @@ const INTERVAL_MS_MAX = 10_000
 const FAILED_CHECKS = 3
 /** Allows for a late check, and for requests that are already on their way. */
 const SLACK_MS = 750
-/** Together with the stop itself, this must end before a supervisor kills the process. */
-const WAIT_MS_MAX = 10_000
 /** Far more than a real setup has. Anybody can send a check, so the table needs a limit. */
 const BALANCERS_MAX = 64
 
@@ -67,7 +65,7 @@ class ReadinessProbeTracker {
     const passed = this.#passedAtMs
     const gaps = passed.length < 3 ? [] : passed.slice(1).map((atMs, i) => atMs - passed[i]!)
     const intervalMs = Math.max(INTERVAL_MS_MIN, ...gaps)
-    const reactionMs = Math.min(WAIT_MS_MAX, FAILED_CHECKS * intervalMs + SLACK_MS)
+    const reactionMs = Math.min(BALANCER_WAIT_MS_MAX, FAILED_CHECKS * intervalMs + SLACK_MS)
     const nowMs = clock.now()
     const sincePassedMs = nowMs - (passed.at(-1) ?? Number.NEGATIVE_INFINITY)
     if (sincePassedMs > reactionMs) return

@@ -1,12 +1,10 @@
 import type { WatchQuery } from '@cordillera/api'
-import { badRequest, keyAfter } from '@cordillera/base'
+import { badRequest, keyAfter, WATCH_PROGRESS_MS } from '@cordillera/base'
 import { BUCKET_BYTES, bucketPrefixes, hashedKey, keyspacePrefix } from '@cordillera/ranges'
 import type { WatchPlan } from '@cordillera/router'
 import { scanOf } from '../keys/scan.js'
 import { decodeKey, nonEmpty } from '../messages/key-codec.js'
 
-/** Well below the minute after which proxies close a silent connection. */
-const DEFAULT_PROGRESS_MS = 10_000
 /** A stream that an outage holds back this long ends, so that its client can try another node. */
 const STALL_MS = 30_000
 
@@ -19,7 +17,7 @@ export function planOf(query: WatchQuery, lastEventId: string): WatchPlan {
     values,
     since: lastEventId === '' ? query.since : Number(lastEventId),
     initial: query.initial ?? false,
-    progressMs: query.progressMs ?? DEFAULT_PROGRESS_MS,
+    progressMs: query.progressMs ?? WATCH_PROGRESS_MS,
     stallMs: STALL_MS,
   }
   const prefix = keyspacePrefix(keyspace, hashed)

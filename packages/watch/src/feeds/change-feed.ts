@@ -1,4 +1,4 @@
-import { CordilleraError, countWhile, sleep } from '@cordillera/base'
+import { CordilleraError, countWhile, sleep, WATCH_REFRESH_MS } from '@cordillera/base'
 import { joinSpans, type KeySpan, subtractSpans } from '@cordillera/ranges'
 import {
   type ChangePage,
@@ -19,11 +19,6 @@ import { LostHistoryDetector } from './lost-history-detector.js'
 import { ChangeBufferBudget } from './recent-change-buffer.js'
 import { type FeedContext, SpanChangeFeed } from './span-change-feed.js'
 
-/**
- * Every span asks this often, even without a notification. That keeps a quiet watch within the 15 s
- * of history that a store keeps when space is short.
- */
-const REFRESH_MS = 10_000
 /**
  * Calls for notifications carry these spans to every node. Joining more of them only causes
  * needless notifications.
@@ -109,7 +104,8 @@ export class ChangeFeed implements ChangePageSource {
     if (this.#isListenedLoose) this.#listenSoon([...this.#feeds.values()].flatMap(({ watched }) => watched.spans))
     this.#isListenedLoose = false
     this.#listener.addNewNodes()
-    if (clock.now() - this.#refreshedAtMs < Math.min(REFRESH_MS, stateStore.changes.limits.watchHistoryMs / 4)) return
+    if (clock.now() - this.#refreshedAtMs < Math.min(WATCH_REFRESH_MS, stateStore.changes.limits.watchHistoryMs / 4))
+      return
     this.#refreshedAtMs = clock.now()
     this.#onNotification({ version: timestamps.newestKnown, keys: null })
   }

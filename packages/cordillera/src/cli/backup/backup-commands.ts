@@ -14,6 +14,7 @@ import {
   verifyBackups,
 } from '@cordillera/backup'
 import {
+  BACKUP_STOP_TIMEOUT_MS,
   CordilleraError,
   duration,
   keyToBytes,
@@ -65,8 +66,6 @@ interface Context extends BackupContext, Output {
 }
 
 const ACTIONS = { create, list, verify, restore, follow, import: importEtcd }
-/** Longer than `follow` waits for its last changes, and shorter than Docker waits for an exit. */
-const STOP_MS = 8_000
 
 /** The first signal ends the command in order, and a second one at once. */
 export async function runBackupCommand(action: keyof typeof ACTIONS, context: BackupContext): Promise<void> {
@@ -84,7 +83,7 @@ export async function runBackupCommand(action: keyof typeof ACTIONS, context: Ba
   const onSignal = (): void => {
     onEnd()
     // In an outage, connecting and closing wait for the database. An exit is safe at any moment.
-    setTimeout(() => process.exit(process.exitCode ?? reportInterrupt()), STOP_MS).unref()
+    setTimeout(() => process.exit(process.exitCode ?? reportInterrupt()), BACKUP_STOP_TIMEOUT_MS).unref()
   }
   process.on('SIGINT', onSignal).on('SIGTERM', onSignal)
   onHangUp(() => stop.signal.aborted || onSignal())

@@ -3,7 +3,15 @@ import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { NodeInfo } from '@cordillera/api'
-import { CordilleraError, type Diagnosis, type ErrorCode, errorKinds, ignoreCoded, unavailable } from '@cordillera/base'
+import {
+  CordilleraError,
+  DEMO_STOP_TIMEOUT_MS,
+  type Diagnosis,
+  type ErrorCode,
+  errorKinds,
+  ignoreCoded,
+  unavailable,
+} from '@cordillera/base'
 import { serverCacheSizes } from '@cordillera/runtime'
 import { sendRequest } from '../http/send-request.js'
 import { allocatorVariables } from '../start/relaunch.js'
@@ -32,8 +40,6 @@ const READY_POLL_MS = 100
 const START_POLL_MS = 50
 /** Generous, because all nodes start at once on a machine that may be slow. */
 const START_TIMEOUT_MS = 60_000
-/** Longer than the 15 s after which a stopping node gives up by itself. */
-const STOP_TIMEOUT_MS = 20_000
 /** From the reason that `/readyz` gives. A node that has not joined reports nothing else. */
 const BOOTSTRAP_NODE_HAS_ANSWERED = 'cannot admit this node yet'
 
@@ -110,7 +116,7 @@ export class DemoNode {
 
   async stop(): Promise<void> {
     this.#wanted = 'stopped'
-    const timer = setTimeout(() => this.halt(), STOP_TIMEOUT_MS)
+    const timer = setTimeout(() => this.halt(), DEMO_STOP_TIMEOUT_MS)
     // On Windows, a signal would kill the node.
     if (this.#child?.connected) this.#child.disconnect()
     await this.#exited

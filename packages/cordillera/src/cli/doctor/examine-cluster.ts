@@ -1,14 +1,20 @@
-import { type Diagnosis, type Finding, finding, listIds, type NodeId, worstFirst } from '@cordillera/base'
+import {
+  type Diagnosis,
+  DOCTOR_ANSWER_MS,
+  type Finding,
+  finding,
+  listIds,
+  type NodeId,
+  worstFirst,
+} from '@cordillera/base'
 import type { ApiClient } from '../http/api-client.js'
 
-/** A node answers within three seconds, and the command must end within five. */
-const ANSWER_MS = 3_500
-/** What `ANSWER_MS` leaves of the five seconds, less the time to start and print. */
+/** What `DOCTOR_ANSWER_MS` leaves of the five seconds, less the time to start and print. */
 const SILENT_ANSWER_MS = 900
 
 /** Asks one node, and then asks the nodes that it cannot hear over HTTP. */
 export async function examineCluster(client: ApiClient): Promise<Diagnosis> {
-  const first = await fetchDiagnosis(client, ANSWER_MS)
+  const first = await fetchDiagnosis(client, DOCTOR_ANSWER_MS)
   // Siblings share an address, and any of them may answer there.
   const addresses = [...new Set(first.silentAddresses)].filter((address) => address !== '')
   const answers = await Promise.all(

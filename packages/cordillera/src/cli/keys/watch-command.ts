@@ -1,5 +1,13 @@
 import type { IncomingMessage } from 'node:http'
-import { CordilleraError, type ErrorCode, isoTime, isTransient, keyToText, NO_BYTES } from '@cordillera/base'
+import {
+  CordilleraError,
+  type ErrorCode,
+  isoTime,
+  isTransient,
+  keyToText,
+  NO_BYTES,
+  WATCH_COMMAND_SILENCE_MS,
+} from '@cordillera/base'
 import { delay } from '@cordillera/runtime'
 import type { CommandContext } from '../command-context.js'
 import { problemError, queryOf } from '../http/api-client.js'
@@ -11,8 +19,6 @@ import { wholePartsOf } from './whole-parts.js'
 
 /** Keeps the command from spinning while all nodes refuse. It resumes where it stopped. */
 const RECONNECT_MS = 500
-/** A node reports progress every 10 s. This allows for three missed reports. */
-const SILENCE_MS = 35_000
 /** Advice for a watch that could not continue from its version. */
 const RESUME_REMEDIES: Partial<Record<ErrorCode, string>> = {
   COMPACTED: 'add --initial',
@@ -75,9 +81,11 @@ async function follow({ isJson, io, flags }: CommandContext, failover: EndpointF
       }
     }
     const query = queryOf({ keyspace, hashed, key, prefix, wholeParts, start, end, since, initial, values, encoding })
-    await failover.client.request(`/v1/watch${query}`, { consume, silenceMs: SILENCE_MS }).catch((error) => {
-      failure = error
-    })
+    await failover.client
+      .request(`/v1/watch${query}`, { consume, silenceMs: WATCH_COMMAND_SILENCE_MS })
+      .catch((error) => {
+        failure = error
+      })
     if (!hasStarted || !isTemporary(failure, wasConnected))
       throw initial || since === undefined ? failure : withResumeRemedy(failure)
     if (wasConnected) io.err(`Reconnecting: ${cellText(failure.message)}\n`)

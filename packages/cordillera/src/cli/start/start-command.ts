@@ -1,4 +1,4 @@
-import { CordilleraError, hasCode } from '@cordillera/base'
+import { CordilleraError, hasCode, NODE_STOP_TIMEOUT_MS } from '@cordillera/base'
 import {
   createPinoLogger,
   LastExitFile,
@@ -50,9 +50,9 @@ export async function runStart(config: StartConfig, supervisor?: SupervisorLink)
     await started?.leaveBalancers(cause === 'SIGTERM' || cause === 'SIGHUP' ? 'auto' : 0)
     setTimeout(() => {
       lastExit.onExit('stop-timed-out')
-      logger.error('stop-timed-out', { afterMs: STOP_TIMEOUT_MS })
+      logger.error('stop-timed-out', { afterMs: NODE_STOP_TIMEOUT_MS })
       process.exit(1)
-    }, STOP_TIMEOUT_MS)
+    }, NODE_STOP_TIMEOUT_MS)
     // A node that is still starting has acknowledged nothing, and needs no drain.
     await started?.stop().catch((error) => fail('stop-failed', error))
     lastExit.onExit('stopped')
@@ -90,7 +90,5 @@ export async function runStart(config: StartConfig, supervisor?: SupervisorLink)
   setTimeout(() => process.kill(process.pid, 'SIGKILL'), SOCKETS_CLOSE_MS)
 }
 
-/** Longer than a node takes to finish its requests, drain and close, each at its own limit. */
-const STOP_TIMEOUT_MS = 15_000
 /** Closing sockets takes only a few turns of the event loop, and the restart waits for this. */
 const SOCKETS_CLOSE_MS = 200

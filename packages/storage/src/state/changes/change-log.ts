@@ -1,4 +1,14 @@
-import { type Clock, hasCode, isPromise, type Logger, NO_BYTES, nextTurn, Slab, type Version } from '@cordillera/base'
+import {
+  type Clock,
+  hasCode,
+  isPromise,
+  type Logger,
+  NO_BYTES,
+  nextTurn,
+  Slab,
+  type Version,
+  WATCH_HISTORY_MS_MIN,
+} from '@cordillera/base'
 import {
   byVersionAndKey,
   type Change,
@@ -70,8 +80,6 @@ const SLAB_BYTES = 64 << 10
 const RUNS_PER_TURN = 4
 /** Bounds the time of a read that finds few changes. The reader asks again for the rest. */
 const RUNS_PER_READ = 64
-/** Watches of quiet spans lag by up to ten seconds. A lack of space must not end them. */
-const KEPT_MS_MIN = 15_000
 /** After a restart or a jump of the clock, watches have this long to catch up. */
 const GRACE_MS = 60_000
 /** Processes that never live through the grace period still remove runs that are this overdue. */
@@ -333,7 +341,7 @@ export class ChangeLog implements RecordedChanges {
       const overdueMs = clock.wallMs() - run.newest / TIMESTAMPS_PER_MS - watchHistoryMs
       const isOld =
         keptMs >= watchHistoryMs || (keptMs >= GRACE_MS && overdueMs > 0) || (isInherited && overdueMs > OVERDUE_MS_MAX)
-      const isSurplus = bytes > bytesMax && (isInherited || keptMs >= KEPT_MS_MIN)
+      const isSurplus = bytes > bytesMax && (isInherited || keptMs >= WATCH_HISTORY_MS_MIN)
       const isKept = keptAfter > 0 && run.newest > keptAfter && runs.length - count <= KEPT_RUNS_MAX
       if ((isKept || !isOld) && !isSurplus) break
       bytes -= run.bytes
