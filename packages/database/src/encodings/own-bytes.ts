@@ -25,6 +25,9 @@ const UNCHECKED_MEMBERS_MAX = 50_000
 /** Level's encodings that take a `Buffer` as it is, but most other data as its `String()`. */
 const TAKE_BUFFERS = ['utf8', 'buffer', 'view', 'hex', 'base64']
 
+/** For the values of indexes. It is a view of Node's pool, so nobody can detach it. */
+const EMPTY = Buffer.allocUnsafe(1).subarray(1)
+
 const strictEncodings = new WeakMap<Encoding, Encoding>()
 
 /**
@@ -109,7 +112,7 @@ function toOwnBytes(encoded: unknown, encoding: Encoding): Formatted {
     )
   }
   // The limits on sizes refuse it later, and its copy could exhaust the memory.
-  if (bytes.length > VALUE_BYTES_MAX) return bytes
+  if (bytes.length > VALUE_BYTES_MAX || bytes === EMPTY) return bytes
   const copy = Buffer.allocUnsafe(bytes.length)
   copy.set(bytes)
   return copy
@@ -204,8 +207,10 @@ function bufferOf(bytes: Bytes): Buffer {
   // An empty `Buffer` may be detached, and a `length` can be forged.
   if (Buffer.isBuffer(bytes) && bytes.length > 0 && bytes.length === bytes.byteLength) return bytes
   try {
-    if (ArrayBuffer.isView(bytes)) return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-    return Buffer.from(bytes)
+    if (!ArrayBuffer.isView(bytes)) return Buffer.from(bytes)
+    const { buffer, byteLength } = bytes
+    if (byteLength === 0 && !(buffer as ArrayBuffer).detached) return EMPTY
+    return Buffer.from(buffer, bytes.byteOffset, byteLength)
   } catch (cause) {
     throw badRequest('a buffer has been detached, so its bytes are gone; transfer it only after the call', cause)
   }

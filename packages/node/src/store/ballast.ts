@@ -31,6 +31,8 @@ export class Ballast {
   /** Undefined until the file has been checked. */
   #bytes: number | undefined
   readonly #steps = new Semaphore(1)
+  /** The steps of one growth share this, because new buffers would cause garbage collections. */
+  #words: Int32Array | undefined
 
   constructor(deps: BallastDeps) {
     this.#deps = deps
@@ -49,9 +51,11 @@ export class Ballast {
     const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
     const isTooLarge = this.bytes > 2 * wantedBytes + STEP_BYTES
     const isNeeded = (isRoomWanted || isLogBlocked) && this.#bytes !== 0
+    const mayGrow = hasPlenty && this.bytes < wantedBytes
+    if (!mayGrow) this.#words = undefined
     // If the database has shrunk, releasing the surplus may let the node accept writes again.
     if (isNeeded || (isTooLarge && isShort)) this.#run(() => this.#release())
-    else if (isTooLarge || (hasPlenty && this.bytes < wantedBytes)) this.#run(() => this.#resize(wantedBytes, bytesMax))
+    else if (isTooLarge || mayGrow) this.#run(() => this.#resize(wantedBytes, bytesMax))
     else if (this.#bytes === undefined) this.#run(() => this.#find())
   }
 
@@ -81,7 +85,11 @@ export class Ballast {
       }
       if (this.#bytes >= wantedBytes) return
       const stepBytes = Math.min(wantedBytes < STEP_BYTES ? SMALL_STEP_BYTES : STEP_BYTES, bytesMax - this.#bytes)
-      await file.write([noise(stepBytes, this.#deps.random)], this.#bytes)
+      const count = Math.ceil(stepBytes / 4)
+      const words = this.#words?.length === count ? this.#words : new Int32Array(count)
+      this.#words = words
+      fillWithNoise(words, this.#deps.random)
+      await file.write([new Uint8Array(words.buffer, 0, stepBytes)], this.#bytes)
       await file.sync()
       this.#bytes += stepBytes
     } finally {
@@ -91,12 +99,11 @@ export class Ballast {
 }
 
 /**
- * Bytes that a file system can neither compress nor deduplicate. Each call has its own seed, so no
+ * A file system can neither compress nor deduplicate the result. Each call has its own seed, so no
  * block repeats within a file, or in the file of another store. The generator is xorshift32, because
  * a call of `random` for each word would hold up the event loop for longer.
  */
-function noise(bytes: number, random: Random): Uint8Array {
-  const words = new Int32Array(Math.ceil(bytes / 4))
+function fillWithNoise(words: Int32Array, random: Random): void {
   let word = random.u32() | 1
   for (let i = 0; i < words.length; i++) {
     word ^= word << 13
@@ -104,7 +111,6 @@ function noise(bytes: number, random: Random): Uint8Array {
     word ^= word << 5
     words[i] = word
   }
-  return new Uint8Array(words.buffer, 0, bytes)
 }
 
 /** Removes the ballast of a closed store if it is larger than the free space. */
