@@ -143,6 +143,13 @@ describe('bytes', () => {
     for (const detached of [value, value.buffer]) await expect(db.put('k', detached)).rejects.toMatchObject(BAD_REQUEST)
   })
 
+  it('may be empty, in any kind of view', async () => {
+    const db = await opened({ valueEncoding: 'view' })
+    const empty = [Buffer.alloc(0), new Uint8Array(8).subarray(8), new DataView(new SharedArrayBuffer(0))]
+    await db.batch(empty.map((value, i) => ({ type: 'put', key: `${i}`, value })))
+    expect((await db.values().all()).map(({ length }) => length)).toEqual([0, 0, 0])
+  })
+
   it('keep their true length', async () => {
     const db = await opened({ valueEncoding: 'buffer' })
     await db.put('k', Object.defineProperty(Buffer.from('abc'), 'length', { value: 100 }))
