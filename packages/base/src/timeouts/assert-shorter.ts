@@ -3,7 +3,7 @@ import { InvariantViolation } from '../assert.js'
 /**
  * States that two constant durations only work in this order. Call it beside them, below a comment
  * with the reason. Every test that loads the module runs the check. The annotation lets the bundler
- * drop a call that reads no property, so it costs the published package and the console nothing.
+ * drop nearly all calls from the published package and the console.
  */
 /* @__NO_SIDE_EFFECTS__ */
 export function assertShorter(shorter: number, longer: number): void {
