@@ -1,9 +1,9 @@
 import { parseArgs } from 'node:util'
 import { PROFILES, turnsBy } from '@cordillera/simulator'
-import type { SeedOptions } from '#simulation-tests/read-options.js'
 import { runSeed, type SeedReport } from '#simulation-tests/run-seed.js'
 import { drawOptions } from '#simulation-tests/seed-options.js'
 import { shrink } from '#simulation-tests/shrink.js'
+import type { SeedOptions } from '#simulation-tests/workloads/read-options.js'
 
 /**
  * `npm run sim` runs simulator seeds. It prints one line per seed to stdout and progress to stderr.
@@ -56,7 +56,7 @@ async function parse() {
 
 /** Loads the validator lazily, because it is large and rarely needed. */
 async function read(options: string) {
-  const { readOptions } = await import('#simulation-tests/read-options.js')
+  const { readOptions } = await import('#simulation-tests/workloads/read-options.js')
   return readOptions(options)
 }
 

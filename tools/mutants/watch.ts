@@ -12,7 +12,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: 'watch-ignores-a-missing-part',
     row: 'rule: parts must cover the span',
-    file: 'packages/watch/src/feeds/span-frontier.ts',
+    file: 'packages/watch/src/polling/span-frontier.ts',
     find: '...subtractSpans(before, parts), ...answered',
     put: '...subtractSpans(before, parts).map((subspan) => ({ ...subspan, since: Math.max(subspan.since, parts[0]!.through) })), ...answered',
     test: 'packages/simulation-tests/src/scenarios/watch-faults',
@@ -20,10 +20,10 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: 'watch-repeats-its-position',
     row: 'rule: an interval excludes its start',
-    file: 'packages/watch/src/feeds/span-frontier.ts',
+    file: 'packages/watch/src/polling/span-frontier.ts',
     find: 'version <= spanAt(before',
     put: 'version < spanAt(before',
-    test: 'packages/watch/src/feeds/span-frontier',
+    test: 'packages/watch/src/polling/span-frontier',
   },
   {
     name: 'idle-range-poll-without-a-max-read-timestamp',
@@ -85,10 +85,10 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: 'idle-span-hides-its-last-change',
     row: 'rule: an idle-range poll passes no change',
-    file: 'packages/watch/src/feeds/span-frontier.ts',
+    file: 'packages/watch/src/polling/span-frontier.ts',
     find: 'idle.since <= subspan.since',
     put: 'idle.since <= through',
-    test: 'packages/watch/src/feeds/span-frontier',
+    test: 'packages/watch/src/polling/span-frontier',
   },
   {
     name: 'absent-node-confirms',

@@ -11,7 +11,6 @@ export {
 } from './config/cache-sizes.js'
 export { decodeTextStream } from './config/decode-text.js'
 export { type DiskPlan, planDisk, UNLIMITED_DISK } from './config/disk-plan.js'
-export type { LogLevel } from './config/log-level.js'
 export { type MemoryPlan, planMemory } from './config/memory-plan.js'
 export {
   backupSettings,
@@ -48,7 +47,6 @@ export {
   refuseInnerStore,
   storePath,
 } from './directory/directory-contents.js'
-export { lockDirectory } from './directory/directory-lock.js'
 export { DirectoryLossDetector } from './directory/directory-loss-detector.js'
 export { describeOwner, type Owner, SHARING, tryReadOwner, writeOwner } from './directory/owner-file.js'
 export { explainOpenFailure, invalidConfig, isError, lackOfSpaceIn, messageOf } from './errors.js'
@@ -66,9 +64,11 @@ export { availableCores, busyMeter } from './platform/available-cores.js'
 export { readText } from './platform/control-groups.js'
 export { syncFile } from './platform/descriptor-handle.js'
 export { readOpenFilesMax } from './platform/descriptor-limits.js'
+export { lockDirectory } from './platform/directory-lock.js'
 export { FileSystemDisk, makeDirectory, syncDirectory } from './platform/file-system-disk.js'
 export { rename } from './platform/held-by-others.js'
 export { clearInterval, clearTimeout, delay, setImmediate, setInterval, setTimeout } from './platform/host-timers.js'
+export type { LogLevel } from './platform/log-level.js'
 export { logWriterTo } from './platform/non-blocking-log-writer.js'
 export { PauseAwareClock } from './platform/pause-aware-clock.js'
 export { createPinoLogger } from './platform/pino-logger.js'

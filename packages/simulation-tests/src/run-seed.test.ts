@@ -1,11 +1,11 @@
 import { assert } from '@cordillera/base'
 import type { Profile, RunTurns } from '@cordillera/simulator'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { LIVENESS_MS } from './checkers/after-healing.js'
-import type { SeedOptions } from './read-options.js'
+import { LIVENESS_MS } from './after-healing.js'
 import { runSeed } from './run-seed.js'
 import { drawOptions } from './seed-options.js'
 import { eventLoopTurns } from './testing/event-loop-turns.js'
+import type { SeedOptions } from './workloads/read-options.js'
 import { TransactionWorkload } from './workloads/transaction-workload.js'
 
 /** Aborts the run when its test ends, so that a livelock cannot starve later tests. */

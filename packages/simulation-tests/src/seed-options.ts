@@ -11,8 +11,8 @@ import {
   SLOW_NETWORK_FAULTS,
   UPGRADE_STEPS,
 } from '@cordillera/simulator'
-import type { OptionsOf, SeedOptions } from './read-options.js'
 import { COUNTER_SPLIT_KEYS, STOCKS } from './workloads/counter-keys.js'
+import type { OptionsOf, SeedOptions } from './workloads/read-options.js'
 import { FIRST_REQUESTS } from './workloads/stale-routing-workload.js'
 
 const FAULTS_BY_PROFILE = {

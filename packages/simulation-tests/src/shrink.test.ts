@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import type { SeedOptions } from './read-options.js'
 import { drawOptions } from './seed-options.js'
 import { shrink } from './shrink.js'
+import type { SeedOptions } from './workloads/read-options.js'
 
 const FAULTS_DRAWN = 13
 

@@ -1,4 +1,4 @@
-import type { SeedOptions } from './read-options.js'
+import type { SeedOptions } from './workloads/read-options.js'
 
 interface ShrinkDeps {
   /** Returns the number of faults drawn if the run fails, and undefined if it passes. */

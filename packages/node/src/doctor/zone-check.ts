@@ -1,6 +1,6 @@
 import { type Finding, finding, listIds, type RangeId } from '@cordillera/base'
+import { tryVitalZone, zonesOf } from '../metrics/vital-zone.js'
 import { nodesIn } from '../status/cluster-view.js'
-import { tryVitalZone, zonesOf } from '../status/vital-zone.js'
 import type { DoctorInput } from './doctor-input.js'
 
 /** Finds the ranges that would lose their majority with one zone. */

@@ -3,7 +3,7 @@ import { effectiveReplicas } from '@cordillera/placement'
 import type { Replica } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'
 import type { NodeHealthStats } from '../health-stats/node-health-stats.js'
-import { tryVitalZone, zonesOf } from '../status/vital-zone.js'
+import { tryVitalZone, zonesOf } from './vital-zone.js'
 
 interface ReplicaStatusCounterDeps extends Pick<HealthContext, 'clock' | 'rpc' | 'members' | 'replicas'> {
   readonly healthStats: NodeHealthStats

@@ -1,8 +1,8 @@
 import { countWhile, type Key, type PrefixMatch, prefixEnd } from '@cordillera/base'
-import { joinSpans, type KeySpan } from '../changes/span-list.js'
 import { bucketPrefixes } from '../data/hashed-keyspace.js'
 import { keyspacePrefix, locksPrefix, SYSTEM_SPAN } from '../data/keyspace.js'
 import type { Span } from '../descriptors/descriptor.js'
+import { joinSpans, type KeySpan } from '../descriptors/span-list.js'
 
 /** `write` includes `read`. */
 export type Access = 'read' | 'write'

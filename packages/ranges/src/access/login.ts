@@ -7,12 +7,12 @@ import {
   quoteKey,
   showKey,
 } from '@cordillera/base'
-import type { KeySpan } from '../changes/span-list.js'
 import { idempotencyForUser } from '../commands/idempotency-record.js'
 import type { ModifyStep, Mutation } from '../commands/transaction-command.js'
 import { BUCKET_BYTES } from '../data/hashed-keyspace.js'
 import { splitKeyspace } from '../data/keyspace.js'
 import type { Span } from '../descriptors/descriptor.js'
+import type { KeySpan } from '../descriptors/span-list.js'
 import type { Access, SpanAccess } from './access-grants.js'
 import type { BuiltInRole } from './access-record.js'
 import type { Authenticator, Credentials, Principal } from './authenticator.js'

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { expect, it } from 'vitest'
 import { MvccWrite } from '../commands/mvcc-write.js'
+import { joinSpans } from '../descriptors/span-list.js'
 import { changesOf, recordingWithin, recordSpans, uniteRecordings } from './change-recording.js'
-import { joinSpans } from './span-list.js'
 
 const spans = (...pairs: string[]) => pairs.map(([start, end]) => ({ start: start!, end: end! }))
 const first = recordSpans(undefined, { added: spans('cf'), dropped: [] }, 5)!

@@ -2,8 +2,8 @@ import { type ByteReader, type ByteWriter, type Key, NO_BYTES, type Version } fr
 import { type MvccWrite, TtlRenewalWrite } from '../commands/mvcc-write.js'
 import { withExpiry } from '../data/expiry.js'
 import type { Span } from '../descriptors/descriptor.js'
+import { byStart, clipSpans, type KeySpan, spanAt, subtractSpans } from '../descriptors/span-list.js'
 import { type Change, readSpansSince, type SpanSince, writeSpansSince } from './change.js'
-import { byStart, clipSpans, type KeySpan, spanAt, subtractSpans } from './span-list.js'
 
 /**
  * The spans whose changes a range keeps for watches. It is part of the replicated state, and

@@ -1,7 +1,7 @@
 import { type ByteReader, type ByteWriter, type Key, NO_BYTES, type Version } from '@cordillera/base'
 import { malformed, readKey, readList } from '../codec.js'
 import { type Expiring, withExpiry } from '../data/expiry.js'
-import { BOUND_BYTES_MAX, type KeySpan } from './span-list.js'
+import { BOUND_BYTES_MAX, type KeySpan } from '../descriptors/span-list.js'
 
 /** The change of one key at one version. */
 export interface Change extends Expiring {

@@ -2,9 +2,9 @@
 // serves no add-on, because all replicas must apply an entry alike. The names with "etcd" are for
 // the add-on and its tools, and the engine uses only the others.
 import { asBuffer, badRequest, type CordilleraError, type Key, requestSlab, type Version } from '@cordillera/base'
-import type { KeySpan } from '../changes/span-list.js'
 import { malformed } from '../codec.js'
 import { spanContains } from '../descriptors/descriptor.js'
+import type { KeySpan } from '../descriptors/span-list.js'
 import { keyspaceSpan } from './keyspace.js'
 
 /** Holds the keys of etcd clients. Each value begins with a {@link ValueHeader}. */

@@ -1,5 +1,5 @@
-import type { KeySpan } from '../changes/span-list.js'
 import { spanContains } from '../descriptors/descriptor.js'
+import type { KeySpan } from '../descriptors/span-list.js'
 import { CLIENT_PAGE_BYTES_MAX, type ScanBounds, type ScanPage } from './scan.js'
 
 /** With fewer parts, looking first would cost as much as it saves. */

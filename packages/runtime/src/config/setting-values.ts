@@ -12,8 +12,8 @@ import {
   wholeNumber,
 } from '@cordillera/base'
 import { type Address, tryParseAddress } from '@cordillera/rpc'
+import { LOG_LEVELS } from '../platform/log-level.js'
 import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './cache-sizes.js'
-import { LOG_LEVELS } from './log-level.js'
 import type { Setting } from './settings.js'
 
 /** Each process is a node with links to all others, so the links grow with the square of this. */

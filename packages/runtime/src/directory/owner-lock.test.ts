@@ -10,7 +10,7 @@ import { claimDirectory } from './claim-directory.js'
 import { OWNER_LOCK } from './directory-contents.js'
 
 // Another container sees none of these locks.
-vi.mock('./directory-lock.js', () => ({ lockDirectory: async () => () => {} }))
+vi.mock('../platform/directory-lock.js', () => ({ lockDirectory: async () => () => {} }))
 
 describe.runIf(process.platform === 'linux')('between containers', () => {
   let root: string

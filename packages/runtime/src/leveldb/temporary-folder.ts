@@ -1,7 +1,7 @@
 import { access, lstat, mkdir, mkdtemp, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { isOpenInThisProcess } from '../directory/directory-lock.js'
+import { isOpenInThisProcess } from '../platform/directory-lock.js'
 import { assertLevelDbLoaded, CheckedLevel } from './checked-level.js'
 
 export interface TemporaryFolder {

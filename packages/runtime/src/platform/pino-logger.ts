@@ -1,6 +1,6 @@
 import { openSync } from 'node:fs'
 import { type Logger, loadLazily } from '@cordillera/base'
-import type { LogLevel } from '../config/log-level.js'
+import type { LogLevel } from './log-level.js'
 import { logWriterTo } from './non-blocking-log-writer.js'
 
 /**

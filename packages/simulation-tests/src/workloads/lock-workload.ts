@@ -11,8 +11,8 @@ import {
 import type { ClusterClient } from '@cordillera/node'
 import { type Fence, keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { MachineClock, oneOf } from '@cordillera/simulator'
-import type { OptionsOf } from '../read-options.js'
 import type { SimulatedCluster } from '../simulated-cluster.js'
+import type { OptionsOf } from './read-options.js'
 import { connect, PREFIX, put, seenOf } from './requests.js'
 import { Workload } from './workload.js'
 

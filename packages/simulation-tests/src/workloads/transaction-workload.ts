@@ -5,9 +5,9 @@ import { runTransaction, type TransactionHost, type TransactionView } from '@cor
 import { sample } from '@cordillera/simulator'
 import { wrongSum } from '../checkers/invariants.js'
 import { checkTransactions, type RecordedTransaction } from '../checkers/transaction-checker.js'
-import type { OptionsOf } from '../read-options.js'
 import type { SimulatedCluster } from '../simulated-cluster.js'
 import { balanceOf, OPENING_BALANCE } from './bank-workload.js'
+import type { OptionsOf } from './read-options.js'
 import { FULL_SCAN, PREFIX, transactionHost } from './requests.js'
 import { type Caller, type Machine, Workload } from './workload.js'
 

@@ -9,11 +9,11 @@ import {
   withoutRenewals,
 } from '../messages/change-page.js'
 import type { ChangeNotification } from '../messages/watch-rpcs.js'
-import { ChangeNotificationListener } from '../notifications/change-notification-listener.js'
 import type { ChangePoller } from '../polling/change-poller.js'
 import { RequestBatcher } from '../polling/request-batcher.js'
 import { tryTimestamp } from '../try-timestamp.js'
 import type { WatchContext } from '../watch-context.js'
+import { ChangeNotificationListener } from './change-notification-listener.js'
 import { FeedMemoryQuota } from './feed-memory-quota.js'
 import { LostHistoryDetector } from './lost-history-detector.js'
 import { ChangeBufferBudget } from './recent-change-buffer.js'

@@ -11,10 +11,10 @@ import {
 } from '../messages/watch-rpcs.js'
 import type { ChangePoller } from '../polling/change-poller.js'
 import type { RequestBatcher } from '../polling/request-batcher.js'
+import { SpanFrontier } from '../polling/span-frontier.js'
 import { backoffMs, tryTimestamp } from '../try-timestamp.js'
 import type { WatchContext } from '../watch-context.js'
 import { type ChangeBufferBudget, RecentChangeBuffer } from './recent-change-buffer.js'
-import { SpanFrontier } from './span-frontier.js'
 
 /** The services that all span feeds of a node share. */
 export interface FeedContext extends WatchContext {

@@ -1,6 +1,5 @@
 import { Deferred, ignoreCoded, type NodeId, type Version, waitAtMost } from '@cordillera/base'
 import { joinSpans } from '@cordillera/ranges'
-import type { FrontierSubspan, SpanFrontier } from '../feeds/span-frontier.js'
 import { unpackAnswers } from '../messages/chunked-replies.js'
 import { CHANGES, type ChangeQuery, NO_ANSWER, type QueryAnswer } from '../messages/watch-rpcs.js'
 import type { ReplicaSpanIndex } from '../replica-span-index.js'
@@ -8,6 +7,7 @@ import type { ChangeQueryHandler } from '../serving/change-query-handler.js'
 import type { WatchContext } from '../watch-context.js'
 import { IdleRangePoller } from './idle-range-poller.js'
 import { RequestBatcher } from './request-batcher.js'
+import type { FrontierSubspan, SpanFrontier } from './span-frontier.js'
 
 /** For each node. Waiting queries share a call, which leaves most of a link's calls to others. */
 const BATCHER_LIMITS = { callsMax: 8, requestsPerCallMax: 64 }

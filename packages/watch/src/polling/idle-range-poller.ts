@@ -1,7 +1,7 @@
 import { type NodeId, type RangeId, Semaphore, type Version, waitAtMost } from '@cordillera/base'
-import { type IdleSpan, IdleSpanIndex } from '../feeds/idle-span-index.js'
 import { IDLE_RANGES, type ReplicaActivityReport } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
+import { type IdleSpan, IdleSpanIndex } from './idle-span-index.js'
 
 /**
  * After this long, idle-range polls go on without a node. Watches then ask about each of its

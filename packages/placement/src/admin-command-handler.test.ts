@@ -2,12 +2,12 @@ import { conflict, type NodeId, unavailable } from '@cordillera/base'
 import { ManualClock } from '@cordillera/base/testing'
 import { RpcEndpoint } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
-import { BY_COMMAND } from '../operators/operator-controller.js'
-import { decideDecommission } from '../rules/decommission.js'
-import { ClusterModel } from '../rules/testing/cluster-model.js'
-import { smallCluster } from '../rules/testing/small-cluster.js'
 import { AdminCommandHandler, type AdminCommandHandlerDeps } from './admin-command-handler.js'
-import { commands } from './commands.js'
+import { commands } from './driver/commands.js'
+import { BY_COMMAND } from './operators/operator-controller.js'
+import { decideDecommission } from './rules/decommission.js'
+import { ClusterModel } from './rules/testing/cluster-model.js'
+import { smallCluster } from './rules/testing/small-cluster.js'
 
 it.each(['balance-replicas', BY_COMMAND])('a split may be retried if an operator for "%s" stays', async (reason) => {
   const clock = new ManualClock()

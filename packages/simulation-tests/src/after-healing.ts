@@ -3,10 +3,16 @@ import type { CordilleraNode } from '@cordillera/node'
 import { type Descriptor, isNewerDescriptor, keyspacePrefix, SYSTEM_SPAN, spanContains } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import type { SimulatedNode } from '@cordillera/simulator'
-import type { SimulatedCluster } from '../simulated-cluster.js'
-import type { RegisterWorkload } from '../workloads/register-workload.js'
-import { checkDrained, checkRepaired, differences, type ReplicaData, type ReplicaQueues } from './invariants.js'
-import { readData } from './replica-data.js'
+import {
+  checkDrained,
+  checkRepaired,
+  differences,
+  type ReplicaData,
+  type ReplicaQueues,
+} from './checkers/invariants.js'
+import { readData } from './checkers/replica-data.js'
+import type { SimulatedCluster } from './simulated-cluster.js'
+import type { RegisterWorkload } from './workloads/register-workload.js'
 
 /**
  * After the faults are healed, every range must serve reads and writes within this time. It allows

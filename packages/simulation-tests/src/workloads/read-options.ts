@@ -1,8 +1,8 @@
 import { FAULT_KINDS, type FaultKind, PROFILES } from '@cordillera/simulator'
 import { type Static, type TProperties, Type } from 'typebox'
 import { Errors } from 'typebox/schema'
-import { COUNTER_SPLIT_KEYS, STOCKS } from './workloads/counter-keys.js'
-import { FIRST_REQUESTS } from './workloads/stale-routing-workload.js'
+import { COUNTER_SPLIT_KEYS, STOCKS } from './counter-keys.js'
+import { FIRST_REQUESTS } from './stale-routing-workload.js'
 
 const count = (minimum: number, maximum: number) => Type.Integer({ minimum, maximum })
 const ms = (minimum: number) => Type.Number({ minimum, maximum: 3_600_000 })

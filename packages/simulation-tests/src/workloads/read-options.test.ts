@@ -1,7 +1,7 @@
 import { PROFILES } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
+import { drawOptions } from '../seed-options.js'
 import { readOptions } from './read-options.js'
-import { drawOptions } from './seed-options.js'
 
 const drawn = drawOptions(7, 'swarm')
 

@@ -1,9 +1,9 @@
 import { ignoreCoded, type NodeId, sleep } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
-import type { SpanChangeFeed } from '../feeds/span-change-feed.js'
 import { unpackAnswers } from '../messages/chunked-replies.js'
 import { CHANGED, type ChangeNotification } from '../messages/watch-rpcs.js'
 import type { WatchContext } from '../watch-context.js'
+import type { SpanChangeFeed } from './span-change-feed.js'
 
 /** Under load, the changes within this interval share a notification, and with it a query. */
 const CALL_INTERVAL_MS = 2

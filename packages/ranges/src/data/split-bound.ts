@@ -1,5 +1,5 @@
 import { type Key, shortestBetween } from '@cordillera/base'
-import { splitKeyspace } from '../data/keyspace.js'
+import { splitKeyspace } from './keyspace.js'
 
 /** A split may miss the middle of its range by this fraction. It needs no more precision. */
 export const SPLIT_TOLERANCE = 1 / 32

@@ -12,6 +12,9 @@ import {
   unavailable,
 } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { awaitCommandsReported } from './driver/await-commands-reported.js'
+import { commands, type RecoveryRequest } from './driver/commands.js'
+import type { PlacementDriver } from './driver/placement-driver.js'
 import {
   fingerprintOf,
   isNodeTask,
@@ -20,21 +23,18 @@ import {
   type OperatorSubject,
   type OperatorTask,
   subjectsOf,
-} from '../operators/operator.js'
-import type { RangeOperatorRequest } from '../operators/operator-builder.js'
-import { BY_COMMAND } from '../operators/operator-controller.js'
-import type { PlacementContext } from '../placement-context.js'
-import { assertFeasible, withChange } from '../rebalance/blockers.js'
-import type { DecommissionAnswer } from '../rules/decommission.js'
-import { explainRange } from '../rules/explain.js'
-import { REASONS } from '../rules/reasons.js'
-import { isSilent } from '../rules/rebalance-forecast.js'
-import { SCATTER_REASON } from '../rules/scatter.js'
-import { mustSplitFirst } from '../rules/split-first.js'
-import { stopObstacle } from '../rules/stop-obstacle.js'
-import { awaitCommandsReported } from './await-commands-reported.js'
-import { commands, type RecoveryRequest } from './commands.js'
-import type { PlacementDriver } from './placement-driver.js'
+} from './operators/operator.js'
+import type { RangeOperatorRequest } from './operators/operator-builder.js'
+import { BY_COMMAND } from './operators/operator-controller.js'
+import type { PlacementContext } from './placement-context.js'
+import { assertFeasible, withChange } from './rebalance/blockers.js'
+import type { DecommissionAnswer } from './rules/decommission.js'
+import { explainRange } from './rules/explain.js'
+import { REASONS } from './rules/reasons.js'
+import { isSilent } from './rules/rebalance-forecast.js'
+import { SCATTER_REASON } from './rules/scatter.js'
+import { mustSplitFirst } from './rules/split-first.js'
+import { stopObstacle } from './rules/stop-obstacle.js'
 
 /** Keeps a refused command from spinning, and allows many attempts while it waits. */
 const PAUSE_MS = 200

@@ -3,11 +3,11 @@ import { type AccessRecord, isKeyspaceName, systemKey, TIMESTAMPS_PER_MS } from 
 import { tryParseJson } from '@cordillera/router'
 import { defineRpc, type Infer, parse, type RpcMethod, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { ACCESS_KEY, type AccessControlTable, checkAccessRecord } from '../access/access-control-table.js'
-import type { PlacementContext } from '../placement-context.js'
-import { checkSettings, hasChoices, restoredOver, SETTINGS_KEY } from './cluster-settings.js'
-import { retryOnConflict } from './retry-on-conflict.js'
-import type { SystemRowRefresher } from './system-row-refresher.js'
+import { ACCESS_KEY, type AccessControlTable, checkAccessRecord } from './access/access-control-table.js'
+import type { PlacementContext } from './placement-context.js'
+import { checkSettings, hasChoices, restoredOver, SETTINGS_KEY } from './tables/cluster-settings.js'
+import { retryOnConflict } from './tables/retry-on-conflict.js'
+import type { SystemRowRefresher } from './tables/system-row-refresher.js'
 
 /** Longer than for other calls, because a restore may write a row for each of many keyspaces. */
 const TIMEOUT_MS = 20_000

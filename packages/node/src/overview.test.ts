@@ -3,10 +3,10 @@ import type { ClusterInfo } from '@cordillera/api'
 import { SeededRandom } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
-import { DoctorInput } from '../doctor/doctor-input.js'
-import type { ClusterView } from './cluster-view.js'
+import { DoctorInput } from './doctor/doctor-input.js'
 import { describeOverview } from './overview.js'
-import type { NodeRangeReport } from './range-reports.js'
+import type { ClusterView } from './status/cluster-view.js'
+import type { NodeRangeReport } from './status/range-reports.js'
 
 test('5,000 busy ranges on nine nodes, with random keys, fit into 150 KB', () => {
   const random = new SeededRandom(1)

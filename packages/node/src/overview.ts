@@ -3,10 +3,10 @@ import type { NodeId } from '@cordillera/base'
 import type { RegisteredNode } from '@cordillera/placement'
 import type { Descriptor } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
-import type { DoctorInput } from '../doctor/doctor-input.js'
-import { type ClusterView, describeNode } from './cluster-view.js'
-import { roughly } from './heat.js'
-import type { NodeRangeReport } from './range-reports.js'
+import type { DoctorInput } from './doctor/doctor-input.js'
+import { type ClusterView, describeNode } from './status/cluster-view.js'
+import { roughly } from './status/heat.js'
+import type { NodeRangeReport } from './status/range-reports.js'
 
 /** Nodes measure their load once a second, so faster polls would show little that is new. */
 const REFRESH_MS_MIN = 1_000

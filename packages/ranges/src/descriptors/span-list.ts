@@ -1,6 +1,6 @@
 import { countWhile, type Key, keyAfter } from '@cordillera/base'
-import type { Span } from '../descriptors/descriptor.js'
 import { PREFIXED_KEY_BYTES_MAX } from '../limits.js'
+import type { Span } from './descriptor.js'
 
 /** A span with an end. A *span list* holds such spans in order, none empty and none overlapping. */
 export interface KeySpan extends Span {
