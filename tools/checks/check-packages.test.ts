@@ -67,16 +67,40 @@ describe('imports', () => {
   })
 })
 
+describe('layers', () => {
+  test.each([
+    ['storage', 'log/a.ts', 'may', '../disk/b.js'],
+    ['storage', 'log/a.ts', 'may', './state/b.js'],
+    ['storage', 'log/a.ts', 'may', '@cordillera/base'],
+    ['storage', 'index.ts', 'may', './log/b.js'],
+    ['storage', 'disk/a.test.ts', 'may', '../log/b.js'],
+    ['storage', 'disk/a.ts', 'may not', '../log/b.js'],
+    ['storage', 'log/a.ts', 'may not', '../state/b.js'],
+    ['storage', 'log/a.ts', 'may not', '../index.js'],
+    ['storage', 'state/flush/a.test.ts', 'may not', '../../log/b.js'],
+    ['database', 'store/a.ts', 'may', '../waiting.js'],
+    ['database', 'sublevel.ts', 'may', './session.js'],
+    ['database', 'waiting.ts', 'may not', './store/b.js'],
+    ['database', 'updates/a.ts', 'may not', '../database.js'],
+  ])('in %s, %s %s import %s', async (directory, path, verdict, specifier) => {
+    await addPackage(directory, { [`src/${path}`]: `import type { B } from '${specifier}'\n` })
+    expect(rules().includes('import-layer')).toBe(verdict === 'may not')
+  })
+
+  test('the table must list each folder, and nothing that is gone', async () => {
+    await addPackage('storage', { 'src/log/a.ts': '', 'src/state/a.ts': '', 'src/io/a.ts': '', 'src/testing/a.ts': '' })
+    const details = problems().flatMap(({ rule, detail }) => (rule === 'layer-table' ? detail : []))
+    expect(details).toEqual(['add io/ to the layers of storage', 'storage has no src/disk/'])
+  })
+})
+
 describe('the wall inside storage', () => {
   test.each([
     ['log/a.ts', 'may not', '@cordillera/ranges'],
-    ['log/a.ts', 'may not', '../state/b.js'],
     ['state/a.ts', 'may not', '@cordillera/raft-core'],
-    ['state/flush/a.test.ts', 'may not', '../../log/b.js'],
+    ['state/flush/a.test.ts', 'may not', '@cordillera/raft-core/testing'],
     ['log/a.ts', 'may', '@cordillera/raft-core'],
-    ['log/a.ts', 'may', './state/b.js'],
     ['state/a.ts', 'may', '@cordillera/ranges'],
-    ['index.ts', 'may', './log/b.js'],
   ])('%s %s import %s', async (path, verdict, specifier) => {
     await addPackage('storage', { [`src/${path}`]: `import type { B } from '${specifier}'\n` })
     expect(rules().includes('import-wall')).toBe(verdict === 'may not')

@@ -6,6 +6,7 @@ import {
   bannedNames,
   IMPURE,
   inferredExports,
+  layers,
   mayImport,
   PUBLISHED,
   packageName,
@@ -27,6 +28,8 @@ export function* checkRepository(repository: Repository): Generator<Problem> {
     yield* checkManifest(one, repository)
     yield* checkReferences(one)
     yield* checkImports(one)
+    yield* checkLayerTable(one)
+    yield* checkLayers(one)
     yield* checkWalls(one)
     yield* checkUnusedDependencies(one)
     yield* checkIndex(one, repository)
@@ -95,21 +98,55 @@ function* checkImports({ directory, files }: Package) {
   }
 }
 
+/** Returns the folder of `src/` that holds the path, such as `log/`, or the file if there is none. */
+function partOf(path: string) {
+  return /^src\/([^/]+\/?)/.exec(path)?.[1]?.replace(/\.js$/, '.ts') ?? path
+}
+
+/** A folder that the table lacks would escape the order, and so would one that was renamed. */
+function* checkLayerTable({ directory, files }: Package) {
+  const listed = layers[directory]?.flat()
+  if (listed === undefined) return
+  const parts = new Set(files.filter(({ isTest }) => !isTest).map(({ path }) => partOf(path)))
+  const at = 'tools/checks/package-table.ts'
+  for (const part of parts.values().filter((one) => one.endsWith('/') && !listed.includes(one))) {
+    yield { rule: 'layer-table', at, detail: `add ${part} to the layers of ${directory}` }
+  }
+  for (const part of listed.filter((one) => !parts.has(one))) {
+    yield { rule: 'layer-table', at, detail: `${directory} has no src/${part}` }
+  }
+}
+
+function* checkLayers({ directory, files }: Package) {
+  const depthOf = (part: string) => layers[directory]?.findIndex((layer) => layer.includes(part)) ?? -1
+  for (const file of files) {
+    const from = partOf(file.path)
+    if (depthOf(from) < 0) continue
+    for (const { specifier, line } of importsOf(file.text).filter((one) => one.specifier.startsWith('.'))) {
+      const to = partOf(targetOf(file, specifier))
+      const descent = depthOf(to) - depthOf(from)
+      if (to === from || descent > 0 || (descent < 0 && file.isTest)) continue
+      const at = `packages/${directory}/${file.path}:${line}`
+      yield { rule: 'import-layer', at, detail: `${from} may not import ${to}, which is not in a lower layer` }
+    }
+  }
+}
+
 function* checkWalls({ directory, files }: Package) {
   for (const [folder, forbidden] of Object.entries(walls[directory] ?? {})) {
     for (const file of files.filter(({ path }) => path.startsWith(folder))) {
       for (const { specifier, line } of importsOf(file.text)) {
-        const target = forbidden.find((prefix) => targetOf(file, specifier).startsWith(prefix))
+        const target = packageOf(specifier)
         const at = `packages/${directory}/${file.path}:${line}`
-        if (target !== undefined) yield { rule: 'import-wall', at, detail: `${folder} may not import ${target}` }
+        if (forbidden.includes(target)) yield { rule: 'import-wall', at, detail: `${folder} may not import ${target}` }
       }
     }
   }
 }
 
-/** Resolves a relative import to a path within the package. Leaves other specifiers unchanged. */
+/** Resolves a relative import to a path within the package. */
 function targetOf(file: SourceFile, specifier: string) {
-  return specifier.startsWith('.') ? posix.join(posix.dirname(file.path), specifier) : specifier
+  return posix.join(posix.dirname(file.path), specifier)
 }
 
 function* checkRelativeImport(file: SourceFile, specifier: string, at: string) {

@@ -32,12 +32,75 @@ const below = (name: string): string[] => buildsOn[name]!.flatMap((other) => [ot
 /** For each package, all packages that its sources and tests may import. */
 export const mayImport = Object.fromEntries(Object.keys(buildsOn).map((name) => [name, [...new Set(below(name))]]))
 
-/** Walls inside a package: the packages and sibling folders that a folder may not import. */
+/**
+ * The layers inside a package, from the highest to the lowest. Each names folders and files of
+ * `src/`, which may import only from lower layers. Files that are not listed are above all layers.
+ * A test may also import from higher layers, but not from its neighbours in a layer.
+ */
+export const layers: Record<string, string[][]> = {
+  database: [
+    ['updates/'],
+    ['iterators/', 'transactions/', 'watches/'],
+    ['level/'],
+    ['calls/'],
+    ['options/'],
+    ['locks/'],
+    ['store/', 'encodings/'],
+    ['waiting.ts', 'tracing.ts'],
+    ['level-error.ts'],
+  ],
+  server: [
+    ['admin/', 'locks/', 'watch/'],
+    ['keys/'],
+    ['routing/', 'connections/'],
+    ['server-deps.ts'],
+    ['services/', 'load/'],
+    ['request-gate.ts'],
+    ['access/'],
+    ['console-file-server.ts'],
+    ['messages/'],
+    ['limits.ts', 'served-node.ts'],
+  ],
+  placement: [
+    ['rebalance/', 'upgrades/'],
+    ['placement-client.ts'],
+    ['driver/', 'safe-stop-check.ts'],
+    ['operators/', 'access/', 'placement-context.ts'],
+    ['heartbeats/', 'tables/'],
+    ['rules/'],
+  ],
+  ranges: [
+    ['apply/', 'access/'],
+    ['changes/'],
+    ['commands/'],
+    ['data/'],
+    ['descriptors/'],
+    ['codec.ts'],
+    ['limits.ts'],
+  ],
+  runtime: [
+    ['startup/'],
+    ['machine/', 'tls/', 'loopback/'],
+    ['config/', 'directory/'],
+    ['leveldb/'],
+    ['platform/'],
+    ['errors.ts', 'version.ts'],
+  ],
+  'simulation-tests': [['workloads/'], ['simulated-cluster.ts', 'etcd-gateways.ts'], ['checkers/']],
+  storage: [['log/', 'state/'], ['disk/']],
+  watch: [
+    ['feeds/', 'cursors/', 'clients/'],
+    ['polling/'],
+    ['serving/'],
+    ['recording/', 'notifications/'],
+    ['messages/'],
+    ['watch-context.ts', 'replica-span-index.ts', 'try-timestamp.ts'],
+  ],
+}
+
+/** The packages that a folder may not import, although the rest of its package may. */
 export const walls: Record<string, Record<string, string[]>> = {
-  storage: {
-    'src/log/': ['@cordillera/ranges', 'src/state/'],
-    'src/state/': ['@cordillera/raft-core', 'src/log/'],
-  },
+  storage: { 'src/log/': ['@cordillera/ranges'], 'src/state/': ['@cordillera/raft-core'] },
 }
 
 /**
