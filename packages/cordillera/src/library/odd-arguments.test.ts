@@ -147,7 +147,7 @@ describe('bytes', () => {
     const db = await opened({ valueEncoding: 'view' })
     const empty = [Buffer.alloc(0), new Uint8Array(8).subarray(8), new DataView(new SharedArrayBuffer(0))]
     await db.batch(empty.map((value, i) => ({ type: 'put', key: `${i}`, value })))
-    expect((await db.values().all()).map(({ length }) => length)).toEqual([0, 0, 0])
+    expect((await db.values().all()).map(({ length }: Uint8Array) => length)).toEqual([0, 0, 0])
   })
 
   it('keep their true length', async () => {
