@@ -5,6 +5,7 @@ import { ROOT } from '../tools/paths.ts'
 import { PROGRAMS, type ProgramName } from './programs/list.ts'
 import type { ProgramJobs, Step } from './programs/program-process.ts'
 import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.ts'
+import { waitUntilIdle } from './support/compare.ts'
 import { namesOf, readFlags } from './support/flags.ts'
 import { JobProcess } from './support/job-process.ts'
 import { makeRunDirectory } from './support/run-directory.ts'
@@ -81,6 +82,8 @@ async function runOnce(program: ProgramName, build: Build | undefined, sync: boo
     build?.runtimeFlags,
   )
   try {
+    // V8 still optimizes Node.js's type stripper in the background, which must not count.
+    await waitUntilIdle([child])
     return await child.do({ kind: 'run', program, build, sync, size: flags.size, directory, packagesUrl })
   } finally {
     await child.finish()
