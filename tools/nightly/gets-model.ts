@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { copyFileSync, mkdtempSync, rmSync } from 'node:fs'
+import { copyFileSync, mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { ROOT } from '../paths.ts'
@@ -46,7 +46,8 @@ const SETTINGS = [
   { name: 'an intent whose record disappears', defines: ['FROM_CLIENT=1', 'HAS_INTENT=1'], needs: ['SECOND_ROUND'] },
 ]
 
-const cwd = mkdtempSync(join(tmpdir(), 'cordillera-gets-model-'))
+using scratch = mkdtempDisposableSync(join(tmpdir(), 'cordillera-gets-model-'))
+const cwd = scratch.path
 const run = (program: string, ...args: string[]) => execFileSync(program, args, { cwd, encoding: 'utf8' })
 
 /** The search exits with 0 whatever it finds, even if it runs out of memory or depth. */
@@ -69,12 +70,8 @@ function check(name: string, defines: string[], expected: 'holds' | 'counterexam
   process.exitCode = 1
 }
 
-try {
-  copyFileSync(MODEL, join(cwd, 'gets.pml'))
-  for (const { name, defines, needs } of SETTINGS) {
-    check(name, defines, 'holds')
-    for (const rule of needs) check(`  without ${rule}`, [...defines, `WITHOUT=${rule}`], 'counterexample')
-  }
-} finally {
-  rmSync(cwd, { recursive: true, force: true })
+copyFileSync(MODEL, join(cwd, 'gets.pml'))
+for (const { name, defines, needs } of SETTINGS) {
+  check(name, defines, 'holds')
+  for (const rule of needs) check(`  without ${rule}`, [...defines, `WITHOUT=${rule}`], 'counterexample')
 }

@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
@@ -17,8 +17,8 @@ const millions = Number(process.argv[2] ?? 10)
 
 setFlagsFromString('--expose-gc')
 const collect: () => void = runInNewContext('gc')
-const directory = mkdtempSync(join(tmpdir(), 'cordillera-memory-'))
-const db = open<string, Buffer>(join(directory, 'data'), { valueEncoding: 'buffer' })
+using directory = mkdtempDisposableSync(join(tmpdir(), 'cordillera-memory-'))
+await using db = open<string, Buffer>(join(directory.path, 'data'), { valueEncoding: 'buffer' })
 const value = Buffer.alloc(256, 'x')
 let written = 0
 let mostMib = 0
@@ -32,24 +32,19 @@ async function writeBatch(from: number) {
   await db.batch(operations)
 }
 
-try {
-  for (let million = 1; million <= millions; million++) {
-    const worker = async () => {
-      while (written < million * 1e6) {
-        const from = written
-        written += BATCH
-        await writeBatch(from)
-      }
+for (let million = 1; million <= millions; million++) {
+  const worker = async () => {
+    while (written < million * 1e6) {
+      const from = written
+      written += BATCH
+      await writeBatch(from)
     }
-    await Promise.all(Array.from({ length: 16 }, worker))
-    collect()
-    const mib = process.memoryUsage().arrayBuffers / 2 ** 20
-    mostMib = Math.max(mostMib, mib)
-    console.log(`${million} million entries written, ${mib.toFixed()} MiB of buffers held`)
   }
-} finally {
-  await db.close()
-  rmSync(directory, { recursive: true })
+  await Promise.all(Array.from({ length: 16 }, worker))
+  collect()
+  const mib = process.memoryUsage().arrayBuffers / 2 ** 20
+  mostMib = Math.max(mostMib, mib)
+  console.log(`${million} million entries written, ${mib.toFixed()} MiB of buffers held`)
 }
 if (mostMib > BUFFERS_MIB_MAX) {
   console.error(`Live buffers exceeded the limit of ${BUFFERS_MIB_MAX} MiB.`)

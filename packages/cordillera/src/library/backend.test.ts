@@ -1,6 +1,3 @@
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { createDatabase, writeKey } from '@cordillera/database'
 import type { CordilleraNode } from '@cordillera/node'
@@ -18,22 +15,18 @@ it.each([
   ['standalone', (path: string) => startStandaloneNode(path)],
   ['member', (path: string) => startMemberNode(splitMemberOptions(path, options).config)],
 ])('an error in a timer stops a %s node, and the application can reopen it', async (_, start) => {
-  const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
+  const path = scratchPath()
   const backend = await start(path)
   const store = new RouterBackedStore(backend, backend.stop)
-  try {
-    await writeKey(store, 'a\x00k', Uint8Array.of(1))
-    const cause = new Error('a bug')
-    backend.clock.after(0, () => {
-      throw cause
-    })
-    await expect.poll(backend.failure).toBe(cause)
-    await expect(writeKey(store, 'a\x00k', Uint8Array.of(2))).rejects.toMatchObject({ code: 'CLOSED', cause })
-    await store.close()
-    await (await start(path)).stop()
-  } finally {
-    await rm(path, { recursive: true, force: true })
-  }
+  await writeKey(store, 'a\x00k', Uint8Array.of(1))
+  const cause = new Error('a bug')
+  backend.clock.after(0, () => {
+    throw cause
+  })
+  await expect.poll(backend.failure).toBe(cause)
+  await expect(writeKey(store, 'a\x00k', Uint8Array.of(2))).rejects.toMatchObject({ code: 'CLOSED', cause })
+  await store.close()
+  await (await start(path)).stop()
 })
 
 it('a presplit fails at once if its store stops', async () => {
@@ -69,26 +62,21 @@ it('a standalone database keeps changes for as long as the running release says'
 })
 
 it('a member does not count the unread page of a closed iterator as a failed request', async () => {
-  const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
+  const path = scratchPath()
   const backend = await startMemberNode(splitMemberOptions(path, options).config)
   const openStore = async () => new RouterBackedStore(backend, backend.stop)
-  const db = createDatabase<string, string>({ keyspace: 'default', openStore, clock: backend.clock })
-  try {
-    await db.batch(Array.from({ length: 200 }, (_, i) => ({ type: 'put', key: `k${i}`, value: 'v' })))
-    const iterator = db.keys()
-    // With its second page, an iterator begins to read ahead.
-    for (let i = 0; i < 20; i++) await iterator.next()
-    await iterator.close()
-    await db.get('k0')
-    expect(backend.requests!.totals().errors).toBe(0)
-  } finally {
-    await db.close()
-    await rm(path, { recursive: true, force: true })
-  }
+  await using db = createDatabase<string, string>({ keyspace: 'default', openStore, clock: backend.clock })
+  await db.batch(Array.from({ length: 200 }, (_, i) => ({ type: 'put', key: `k${i}`, value: 'v' })))
+  const iterator = db.keys()
+  // With its second page, an iterator begins to read ahead.
+  for (let i = 0; i < 20; i++) await iterator.next()
+  await iterator.close()
+  await db.get('k0')
+  expect(backend.requests!.totals().errors).toBe(0)
 })
 
 it('a transaction spends none of its time for retries while it waits for the limiter', async () => {
-  const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
+  const path = scratchPath()
   const backend = await startStandaloneNode(path)
   const store = new RouterBackedStore(backend, backend.stop)
   const burstBytes = 2 ** 40
@@ -100,7 +88,6 @@ it('a transaction spends none of its time for retries while it waits for the lim
   } finally {
     backend.limiter.leave(burstBytes)
     await store.close()
-    await rm(path, { recursive: true, force: true })
   }
 })
 

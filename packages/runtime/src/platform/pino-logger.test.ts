@@ -1,13 +1,11 @@
-import { mkdtemp, readFile, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { readFile } from 'node:fs/promises'
 import { CordilleraError } from '@cordillera/base'
 import { expect, it } from 'vitest'
+import { scratchPath } from '../testing/scratch-path.js'
 import { createPinoLogger } from './pino-logger.js'
 
 it('writes a line of JSON per event at or above its level, with the event and the error', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'cordillera-log-'))
-  const path = join(directory, 'log')
+  const path = scratchPath('log')
   const logger = await createPinoLogger('info', path)
   logger.debug('unseen')
   logger.info('node-started', { nodeId: 3 })
@@ -24,14 +22,11 @@ it('writes a line of JSON per event at or above its level, with the event and th
     event: 'store-failed',
     error: { code: 'DISK_FAILED', message: 'EIO' },
   })
-  await rm(directory, { recursive: true })
 })
 
 it('escapes the control characters that JSON allows', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'cordillera-log-'))
-  const path = join(directory, 'log')
+  const path = scratchPath('log')
   const logger = await createPinoLogger('info', path)
   logger.info('refused', { name: '\x9b2J\x7f\u202e' })
   expect(await readFile(path, 'utf8')).toContain('"name":"\\u009b2J\\u007f\\u202e"')
-  await rm(directory, { recursive: true })
 })
