@@ -52,8 +52,13 @@ const KINDS = {
   "oracle's format": '1 2',
 }
 
-/** The records that 0.1.0 could not write. */
-const LATER_KINDS = { 'group step': 'add', 'lock step': 'add' }
+/** The records that earlier releases could not write. */
+const KINDS_SINCE = {
+  '0.2.0': { 'group step': 'add', 'lock step': 'add' },
+  '0.3.0': { bounds: 'add group lock recall', metadata: 'escrow' },
+}
+
+const isAtLeast = (release: string, other: string) => release.localeCompare(other, 'en', { numeric: true }) >= 0
 
 async function extract<Data = Expected>(
   release: string,
@@ -93,7 +98,7 @@ async function addInBatch(tenant: Cordillera): Promise<void> {
 }
 
 test('the data of every release is there', () => {
-  expect(RELEASES).toEqual(expect.arrayContaining(['0.1.0', '0.2.0']))
+  expect(RELEASES).toEqual(expect.arrayContaining(['0.1.0', '0.2.0', '0.3.0']))
 })
 
 describe.each(RELEASES)('release %s', (release) => {
@@ -126,6 +131,18 @@ describe.each(RELEASES)('release %s', (release) => {
     const db = openKeyspace('default')
     expect(await db.hasMany(['a/committed', 'z/committed'])).toEqual([true, true])
     expect(await db.hasMany(['a/uncommitted', 'z/uncommitted'])).toEqual([false, false])
+    if (isAtLeast(release, '0.3.0')) {
+      // One addition has committed, and the two others have left their escrow.
+      expect(await db.add('a/writes', 99, { max: 100 })).toBe(100)
+      const refused = [
+        { type: 'add', key: 'a/stock', by: -100, min: 0 },
+        { type: 'put', key: 'z/order/3', value: '' },
+      ] as const
+      await db.add('a/stock', 100)
+      await expect(db.batch([...refused], { idempotencyKey: 'refused-z-3' })).rejects.toMatchObject({
+        code: 'OUT_OF_BOUNDS',
+      })
+    }
     await expect(db.session().lock('leader', { wait: 0 })).rejects.toMatchObject({ code: 'LOCK_HELD' })
     for (const round of [1, 3]) {
       expect(await openKeyspace('tenant-2').add('once', 1, { idempotencyKey: `once-${round}` })).toBe(round)
@@ -164,9 +181,10 @@ describe.each(RELEASES)('release %s', (release) => {
   test("the files hold each kind of record, and the oracle's keep their meaning", async () => {
     const { directory, expected } = await extract(release)
     const { kinds, oracleRecords } = await findStoredRecords(directory)
-    const wanted = Object.entries({ ...KINDS, ...(release !== '0.1.0' && LATER_KINDS) }).flatMap(([group, names]) =>
-      names.split(' ').map((name) => `${group}: ${name}`),
-    )
+    const later = Object.entries(KINDS_SINCE).flatMap(([since, added]) => (isAtLeast(release, since) ? [added] : []))
+    const wanted = [KINDS, ...later]
+      .flatMap((table) => Object.entries(table))
+      .flatMap(([group, names]) => names.split(' ').map((name) => `${group}: ${name}`))
     expect(wanted.filter((kind) => !kinds.has(kind))).toEqual([])
     // A node would start even if it took one of these fields for another.
     for (const hex of oracleRecords) {

@@ -10,6 +10,7 @@ import { expect, it } from 'vitest'
 const HASHES: Record<number, string> = {
   1: '218bdd1c5dbdfbb8d9c57e499bbec2f2',
   2: 'e323753e4ae323492c3cf31e7aef0afc',
+  3: '15da68dc335dd088c184f95a1865ba7e',
 }
 
 it.each(PROTOCOLS)('protocol %i is frozen, unless it is the newest and unreleased', (protocol) => {

@@ -142,7 +142,7 @@ async function recordCluster(): Promise<Omit<Expected, 'closed' | 'killed' | 'or
     keep('backup')
     const deaf = startWriter('deaf', node.peerAddress)
     const hasIntents = ({ name }: NodeProcess) =>
-      ['a', 'z'].every((side) => holds(`cluster/${name}/log`, `${side}/uncommitted`))
+      ['a/uncommitted', 'z/uncommitted', 'a/sharing-1', 'a/sharing-2'].every((key) => holds(`cluster/${name}/log`, key))
     await eventually('the intents', () => nodes.every(hasIntents))
     deaf.writer.kill('SIGKILL')
     return entries

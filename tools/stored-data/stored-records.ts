@@ -2,7 +2,16 @@ import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { decodeEntry, ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload } from '@cordillera/raft-core'
-import { decodeAdminCommand, decodeCommands, decodeStoredValue, RangeMetadata, splitKeyspace } from '@cordillera/ranges'
+import {
+  decodeAdminCommand,
+  decodeCommands,
+  decodeStoredValue,
+  hasBounds,
+  isShared,
+  RangeMetadata,
+  splitKeyspace,
+  type TransactionStep,
+} from '@cordillera/ranges'
 import { ORACLE_KEY, type OracleRecord } from '@cordillera/timestamps'
 import { ClassicLevel } from 'classic-level'
 import { decodeRecords, LogRecordKind, RECORD_HEAD_BYTES } from '#storage/log/record.js'
@@ -62,8 +71,17 @@ function findInEntry(entry: Entry, found: StoredRecords): void {
   for (const command of decodeCommands(entry.bytes, ENTRY_HEADER_BYTES).commands) {
     kinds.add(`command: ${command.kind === 'transaction' ? command.step.step : command.kind}`)
     if (command.kind === 'put') findInPut(command.key, command.value, found)
-    if (command.kind === 'transaction' && 'mutations' in command.step)
-      for (const { kind } of command.step.mutations) kinds.add(`${command.step.step} step: ${kind}`)
+    if (command.kind === 'transaction') findInStep(command.step, found)
+  }
+}
+
+function findInStep(step: TransactionStep, { kinds }: StoredRecords): void {
+  if (step.step === 'add' && hasBounds(step)) kinds.add('bounds: add')
+  if (step.step === 'recall' && step.outOfBoundsAt !== undefined) kinds.add('bounds: recall')
+  if (!('mutations' in step)) return
+  for (const mutation of step.mutations) {
+    kinds.add(`${step.step} step: ${mutation.kind}`)
+    if (mutation.kind === 'add' && hasBounds(mutation)) kinds.add(`bounds: ${step.step}`)
   }
 }
 
@@ -87,6 +105,8 @@ async function findInState(path: string, found: StoredRecords): Promise<void> {
     if (column === 'm') {
       const { transactions, recording } = RangeMetadata.decode(value)
       if (transactions.hasIntents) kinds.add('metadata: intent')
+      for (const { mutation } of transactions.intents())
+        if (isShared(mutation) && transactions.intentsOf(mutation.key).length > 1) kinds.add('metadata: escrow')
       if (transactions.recordCount > 0) kinds.add('metadata: transaction')
       if (recording !== undefined) kinds.add('metadata: watches')
     }

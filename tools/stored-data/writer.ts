@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import { subscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
@@ -15,6 +16,8 @@ const HOUR_MS = 3_600_000
 /** Entries with this TTL outlive every run of the test. */
 const CENTURY_MS = 100 * 365 * 24 * HOUR_MS
 const BINARY = { keyEncoding: 'buffer', valueEncoding: 'buffer' }
+/** The higher counter is the primary key, and is locked last. The other gets a shared intent. */
+const COUNTS = ['a/writes', 'z/writes'].map((key) => ({ type: 'add' as const, key, by: 1, max: 100 }))
 
 const sockets: Socket[] = []
 subscribe('net.client.socket', (message) => sockets.push((message as { socket: Socket }).socket))
@@ -45,6 +48,7 @@ async function write(round: number): Promise<void> {
   await tenant.add('counter', 5, { ttl: CENTURY_MS })
   await tenant.add('once', 1, { idempotencyKey: `once-${round}` })
   await addInBatches(round)
+  await addWithinBounds(round)
   await db.transaction(
     async (tx) => {
       await tx.put('a/total', `${(await tx.keys({ prefix: 'row/' }).all()).length}`)
@@ -64,9 +68,29 @@ async function addInBatches(round: number): Promise<void> {
   }
 }
 
+/** Each form of an addition with bounds succeeds once, and is refused once. */
+async function addWithinBounds(round: number): Promise<void> {
+  const refuse = (adding: Promise<unknown>) => assert.rejects(adding, { code: 'OUT_OF_BOUNDS' })
+  await db.add('a/stock', 12, { min: -5, max: 100 })
+  await refuse(db.add('a/stock', 100, { max: 100 }))
+  for (const side of ['a', 'z']) {
+    const order = (by: number, idempotencyKey: string) =>
+      db.batch(
+        [
+          { type: 'add', key: 'a/stock', by, min: 0 },
+          { type: 'put', key: `${side}/order/${round}`, value: '' },
+        ],
+        { idempotencyKey },
+      )
+    await order(-1, `order-${side}-${round}`)
+    await refuse(order(-100, `refused-${side}-${round}`))
+  }
+}
+
 /** The two keys are in different ranges, so the write leaves intents. */
-function writeAcrossRanges(name: string): Promise<void> {
-  return db.batch(['a', 'z'].map((side) => ({ type: 'put', key: `${side}/${name}`, value: name })))
+function writeAcrossRanges(name: string, additions: typeof COUNTS = []): Promise<void> {
+  const puts = ['a', 'z'].map((side) => ({ type: 'put' as const, key: `${side}/${name}`, value: name }))
+  return db.batch([...puts, ...additions])
 }
 
 async function letParentAct(): Promise<void> {
@@ -100,11 +124,14 @@ async function writeEverything(): Promise<void> {
 }
 
 if (mode === 'deaf') {
-  // A coordinator that hears no answers writes its intents, but never commits.
-  await writeAcrossRanges('warm-up')
+  // A coordinator that hears no answers writes its intents, but never commits. It freezes
+  // instead of connecting again.
+  await writeAcrossRanges('warm-up', COUNTS)
   await db.keys().all()
   for (const socket of sockets) socket.pause()
-  await writeAcrossRanges('uncommitted')
+  subscribe('net.client.socket', () => process.kill(process.pid, 'SIGSTOP'))
+  const sharing = [1, 2].map((i) => writeAcrossRanges(`sharing-${i}`, COUNTS))
+  await Promise.all([writeAcrossRanges('uncommitted'), ...sharing])
 } else if (mode === 'closed') {
   await writeEverything()
   await Promise.all(databases.map((one) => one.close()))
@@ -112,6 +139,6 @@ if (mode === 'deaf') {
 } else {
   await writeEverything()
   // The process ends before it can resolve the intents of this commit.
-  await writeAcrossRanges('committed')
+  await writeAcrossRanges('committed', mode === 'killed' ? COUNTS : [])
   process.kill(process.pid, 'SIGKILL')
 }

@@ -28,7 +28,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: cordillera:0.3.0-dev
+              image: cordillera:0.3.0
               args: [backup, create, /backups/nightly, --keep=14, "--connect=cordillera:7100"]
               env:
                 - { name: CORDILLERA_TLS_DIR, value: /etc/cordillera/tls }

@@ -16,7 +16,7 @@ spec:
     seccompProfile: { type: RuntimeDefault }
   containers:
     - name: restore
-      image: cordillera:0.3.0-dev
+      image: cordillera:0.3.0
       command: [sleep, infinity]
       env:
         - { name: CORDILLERA_TLS_DIR, value: /etc/cordillera/tls }

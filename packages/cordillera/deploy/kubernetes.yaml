@@ -67,7 +67,7 @@ spec:
                 matchLabels: { app.kubernetes.io/name: cordillera }
       containers:
         - name: cordillera
-          image: cordillera:0.3.0-dev
+          image: cordillera:0.3.0
           args:
             - start
             - --data=/data/node
