@@ -147,7 +147,7 @@ export {
   ChosenSettingsSchema,
   type ClusterSettings,
   ClusterSettingsSchema,
+  SettingsChangeSchema,
   type SettingsPatch,
-  SettingsPatchSchema,
 } from './settings.js'
 export { type UpgradeInfo, UpgradeSchema } from './upgrade.js'

@@ -33,5 +33,12 @@ const resettable = Object.fromEntries(
   Object.entries(properties(false)).map(([name, schema]) => [name, Type.Union([schema, Type.Null()])]),
 ) as { [Name in keyof Properties]: TUnion<[Properties[Name], TNull]> }
 
-/** The schema of a {@link SettingsPatch}. */
-export const SettingsPatchSchema = Type.Partial(StrictObject(resettable), { additionalProperties: false })
+const expected = Type.Partial(StrictObject(properties(false)), {
+  additionalProperties: false,
+  description: 'Change nothing, and fail with `CONFLICT`, unless these settings have these values.',
+})
+
+/** The schema of a {@link SettingsPatch} and its condition. */
+export const SettingsChangeSchema = Type.Partial(StrictObject({ ...resettable, expected }), {
+  additionalProperties: false,
+})

@@ -153,8 +153,8 @@ export class PlacementClient {
     return readChosenSettings(this.#deps.table)
   }
 
-  async setSettings(patch: SettingsPatch): Promise<ClusterSettings> {
-    const changed = await changeSettings(this.#deps.table, patch)
+  async setSettings(patch: SettingsPatch, expected?: Partial<ClusterSettings>): Promise<ClusterSettings> {
+    const changed = await changeSettings(this.#deps.table, patch, expected)
     // The driver polls the settings. Make it read them now, so that it stops using the old ones.
     await this.call(commands.refresh, null).catch(ignoreCoded)
     return changed

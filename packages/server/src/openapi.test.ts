@@ -144,6 +144,9 @@ describe('the OpenAPI document', () => {
       name,
       { anyOf: [schema, { type: 'null' }] },
     ])
-    expect(put.properties).toEqual(Object.fromEntries(orNull))
+    expect(put.properties).toEqual({
+      ...Object.fromEntries(orNull),
+      expected: expect.objectContaining({ properties: JSON.parse(withoutDefaults), additionalProperties: false }),
+    })
   })
 })

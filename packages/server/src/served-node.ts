@@ -125,8 +125,11 @@ export interface ServedPlacement {
   settings(): Promise<ClusterSettings>
   /** Only the settings that an administrator has set, even if to the value of the default. */
   chosenSettings(): Promise<Partial<ClusterSettings>>
-  /** Applies the patch atomically. Rejects with BAD_REQUEST if settings contradict each other. */
-  setSettings(patch: SettingsPatch): Promise<ClusterSettings>
+  /**
+   * Applies the patch atomically. Rejects with BAD_REQUEST if settings contradict each other, and
+   * with CONFLICT unless the settings in `expected` have those values.
+   */
+  setSettings(patch: SettingsPatch, expected?: Partial<ClusterSettings>): Promise<ClusterSettings>
   /** Hashes the replicas of one range, or of all ranges. */
   hashes(rangeId: number | undefined): Promise<readonly RangeHashes[]>
   /**

@@ -1,3 +1,4 @@
+import { CordilleraError } from '@cordillera/base'
 import { DEFAULT_SETTINGS } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import {
@@ -34,6 +35,23 @@ it('a reset forgets the choice, and keeps those of a later release', async () =>
   expect(await changeSettings(table, { leadersIn: null })).toEqual({ ...DEFAULT_SETTINGS, replicas: 5 })
   expect(table.stored).toEqual({ replicas: 5, later: 1 })
   expect(await readChosenSettings(table)).toEqual({ replicas: 5 })
+})
+
+it('checks what a change expects again if another one comes between its read and its write', async () => {
+  const table = tableWith({ movesPerNodeMax: 7 })
+  const overtaken = {
+    ...table,
+    put: async () => {
+      table.stored = { movesPerNodeMax: 9 }
+      throw new CordilleraError('VERSION_MISMATCH')
+    },
+  }
+  await expect(changeSettings(overtaken, { movesPerNodeMax: 4 }, { movesPerNodeMax: 7 })).rejects.toMatchObject({
+    code: 'CONFLICT',
+    message: expect.stringContaining('movesPerNodeMax is now 9 instead of 7'),
+  })
+  await changeSettings(table, { movesPerNodeMax: 4 }, { movesPerNodeMax: 9, replicas: DEFAULT_SETTINGS.replicas })
+  expect(table.stored).toEqual({ movesPerNodeMax: 4 })
 })
 
 it('refuses a reset whose default contradicts a chosen size', async () => {

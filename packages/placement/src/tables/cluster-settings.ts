@@ -27,11 +27,17 @@ export async function readChosenSettings(table: SettingsTable): Promise<Partial<
 /**
  * Rejects with `BAD_REQUEST` if a new setting is malformed, or if a new or reset one contradicts
  * another. A contradiction that came with the defaults of a release blocks no unrelated change.
+ * Rejects with `CONFLICT` unless the settings in `expected` have those values.
  */
-export function changeSettings(table: SettingsTable, patch: SettingsPatch): Promise<ClusterSettings> {
+export function changeSettings(
+  table: SettingsTable,
+  patch: SettingsPatch,
+  expected: Partial<ClusterSettings> = {},
+): Promise<ClusterSettings> {
   return retryOnConflict(async () => {
     checkPreference(patch.leadersIn ?? undefined)
     const row = await table.get(SETTINGS_KEY)
+    checkExpected(withDefaults(row?.value), expected)
     // This also keeps the settings that only a later release knows.
     const stored = patched(row?.value, patch)
     const next = withDefaults(stored)
@@ -44,6 +50,14 @@ export function changeSettings(table: SettingsTable, patch: SettingsPatch): Prom
     await table.put(SETTINGS_KEY, stored, row?.version ?? 0)
     return next
   })
+}
+
+function checkExpected(current: ClusterSettings, expected: Partial<ClusterSettings>): void {
+  for (const name of Object.keys(expected) as (keyof ClusterSettings)[]) {
+    if (current[name] === expected[name]) continue
+    const [is, was] = [JSON.stringify(current[name]), JSON.stringify(expected[name])]
+    throw new CordilleraError('CONFLICT', { detail: `${name} is now ${is} instead of ${was}, so nothing was changed` })
+  }
 }
 
 /** For a row from a backup. Throws `CORRUPT` if the cluster could not run with it. */

@@ -1,4 +1,4 @@
-import { ChosenSettingsSchema, ClusterSettingsSchema, ForceQuery, SettingsPatchSchema } from '@cordillera/api'
+import { ChosenSettingsSchema, ClusterSettingsSchema, ForceQuery, SettingsChangeSchema } from '@cordillera/api'
 import { badRequest, refuseSeconds, whyNotReplicaCount } from '@cordillera/base'
 import { DEFAULT_SETTINGS } from '@cordillera/ranges'
 import type { RequestGate } from '../request-gate.js'
@@ -38,11 +38,11 @@ export function settingsRoutes(requestGate: RequestGate): ApiRoute[] {
       query: ForceQuery,
       refusals: ['CONFLICT', 'OUTCOME_UNKNOWN'],
       body: {
-        schema: SettingsPatchSchema,
+        schema: SettingsChangeSchema,
         required: true,
         examples: { off: { placementEnabled: false }, reset: { placementEnabled: null } },
       },
-      handle: async ({ query, body }) => {
+      handle: async ({ query, body: { expected, ...body } }) => {
         refuseSeconds('rebalancePausedUntilMs', body.rebalancePausedUntilMs)
         refuseEvenReplicas(body.replicas)
         const { placement, health } = requestGate.node()
@@ -50,7 +50,7 @@ export function settingsRoutes(requestGate: RequestGate): ApiRoute[] {
         if (replicas !== undefined && !query.force && replicas !== (await placement.settings()).replicas) {
           await health.rebalances.check({ set: { replicas } })
         }
-        return placement.setSettings(body)
+        return placement.setSettings(body, expected)
       },
     }),
   ]
