@@ -1,6 +1,6 @@
 import type { JoinStatus } from '@cordillera/api'
-import { CordilleraError } from '@cordillera/base'
-import { type CallKeys, type CallKind, firstKeyOf, refuseNativeWrite } from '@cordillera/ranges'
+import { badRequest, CordilleraError, type Key } from '@cordillera/base'
+import { type CallKeys, type CallKind, firstKeyOf, LOCKS_SPAN, refuseNativeWrite } from '@cordillera/ranges'
 import { AuthorizingRouter } from './access/authorizing-router.js'
 import type { Caller, LoginCache } from './access/login-cache.js'
 import type { ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
@@ -109,7 +109,7 @@ export class RequestGate {
    */
   admit(caller: Caller, keys: CallKeys, kind: CallKind, timeoutMs: number): ServedRouter {
     const misplaced =
-      kind === 'write' ? refuseNativeWrite(firstKeyOf(typeof keys === 'string' ? keys : keys[0]!)) : undefined
+      kind === 'write' ? refuseOwnedKey(firstKeyOf(typeof keys === 'string' ? keys : keys[0]!)) : undefined
     const refusal = misplaced ?? this.#node().router.admission.tryAdmit(keys, kind, timeoutMs)
     if (refusal !== undefined) throw refusal
     return this.router(caller)
@@ -129,4 +129,10 @@ export class RequestGate {
     const waitsFor = this.joinStatus?.reason
     return waitsFor === undefined ? 'the node is starting' : `the node is waiting for its cluster: ${waitsFor}`
   }
+}
+
+/** The routes of locks are admitted as renewals. Any other write could give a lock two holders. */
+function refuseOwnedKey(key: Key): CordilleraError | undefined {
+  if (!key.startsWith(LOCKS_SPAN.start)) return refuseNativeWrite(key)
+  return badRequest('this keyspace holds the locks; change them through /v1/locks, or with cordillera lock')
 }

@@ -5,9 +5,25 @@ import { serveFake } from '../testing/http-client.js'
 it('refuses an id whose key holds another value, instead of retrying forever', async () => {
   const served = await serveFake()
   onTestFinished(() => served.close())
-  await served.send({ method: 'PUT', path: '/v1/kv/default%00a%00me?keyspace=cordillera.locks', body: 'other' })
+  served.node.data.set(`${locksPrefix('default')}a\0me`, { version: 1, value: Buffer.from('other') })
   const answer = await served.send({ method: 'POST', path: '/v1/locks?name=a&id=me' })
   expect(answer.json()).toMatchObject({ code: 'CONFLICT' })
+})
+
+it('lets no other route write to the keyspace of the locks', async () => {
+  const served = await serveFake()
+  onTestFinished(() => served.close())
+  const query = '?keyspace=cordillera.locks'
+  for (const request of [
+    { method: 'PUT', path: `/v1/kv/a${query}`, body: 'other' },
+    { method: 'POST', path: `/v1/kv/a${query}&add=1` },
+    { method: 'DELETE', path: `/v1/kv/a${query}` },
+    { method: 'DELETE', path: `/v1/kv${query}&prefix=a` },
+    { method: 'POST', path: `/v1/batch${query}`, body: '{"ops":[{"op":"put","key":"a","value":"b"}]}' },
+  ]) {
+    const answer = await served.send(request)
+    expect([answer.status, answer.json().detail]).toEqual([400, expect.stringContaining('holds the locks')])
+  }
 })
 
 it('keeps to waitMs when the cluster does not answer', async () => {
