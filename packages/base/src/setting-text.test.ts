@@ -16,6 +16,13 @@ it('reads back every setting that it shows, and reads a bare number as the HTTP 
   )
 })
 
+it.each(['100 MB', '10 GB', '1500 kB', '64 MiB', '1000 KiB', '10 GiB', '1001 B'])(
+  'shows %s as it was typed',
+  (text) => {
+    expect(formatSetting('splitBytes', parse('splitBytes', text) as number)).toBe(text)
+  },
+)
+
 it('takes a time for the end of a pause, and no duration, which would be a moment in 1970', () => {
   expect(formatSetting('pausedUntilMs', 1_800_000_000_000)).toBe('2027-01-15T08:00:00.000Z')
   expect(() => parse('pausedUntilMs', '1 h')).toThrow('a time with its zone')

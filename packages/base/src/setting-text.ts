@@ -1,5 +1,14 @@
 import { type Parse, parseBoolean } from './parse-input.js'
-import { BYTE_UNITS, duration, formatExactly, fraction, size, TIME_UNITS, wholeNumber } from './quantities.js'
+import {
+  BYTE_UNITS,
+  duration,
+  formatExactly,
+  fraction,
+  size,
+  TIME_UNITS,
+  type Units,
+  wholeNumber,
+} from './quantities.js'
 import { isoTime, parseWallMs } from './time-format.js'
 
 export type SettingValue = boolean | number | string
@@ -14,6 +23,12 @@ export interface SettingSchema {
 
 /** Later times have more than four digits in their year. */
 const YEAR_10000_MS = 253_402_300_800_000
+
+/** The decimal units are there so that a size that was typed as `100 MB` is shown like that. */
+const SIZE_UNITS: Units = ['kB', 'MB', 'GB', 'TB']
+  .map((name, i): Units[number] => [name, 1_000 ** (i + 1)])
+  .concat(BYTE_UNITS)
+  .sort(([, a], [, b]) => a - b)
 
 /** The name of a numeric setting says what it measures. */
 function measureOf(name: string): 'size' | 'time' | 'duration' | undefined {
@@ -42,7 +57,7 @@ export function settingParser(name: string, { type, minimum: min, maximum: max }
 export function formatSetting(name: string, value: number): string {
   switch (measureOf(name)) {
     case 'size':
-      return formatExactly(value, BYTE_UNITS)
+      return formatExactly(value, SIZE_UNITS)
     case 'time':
       return value > 0 && value < YEAR_10000_MS ? isoTime(value) : `${value}`
     case 'duration':

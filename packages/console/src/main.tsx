@@ -6,6 +6,7 @@ import { MeContext, queryClient, SLOW_POLL_MS, usePoll, WHOAMI_PATH } from './da
 import { Brand, Loaded } from './parts/basics.js'
 import { DemoBar } from './shell/demo-bar.js'
 import { Login } from './shell/login.js'
+import { claimPage, isLeaving } from './shell/session.js'
 import { Shell } from './shell/shell.js'
 
 function Console() {
@@ -13,7 +14,7 @@ function Console() {
   // The page shows nothing without this answer, so it asks often until it has one.
   const { data: me, error } = usePoll<Whoami>(WHOAMI_PATH, hasAnswer ? { everyMs: SLOW_POLL_MS } : {})
   const hasDemoBar = isDemo.use()
-  if (me === undefined) {
+  if (isLeaving.use() || me === undefined) {
     return (
       <main className="login">
         <Brand />
@@ -24,6 +25,7 @@ function Console() {
     )
   }
   if (me.enforced && me.user === null) return <Login isRefused={readToken() !== null} />
+  if (me.user !== null) claimPage(me.user)
   return (
     <MeContext value={me}>
       <Shell />

@@ -15,6 +15,10 @@ export class ApiRequestError extends Error {
   }
 }
 
+/** True if the request failed in a way that leaves open whether it took effect. */
+export const isOutcomeUnknown = (error: unknown): boolean =>
+  error instanceof ApiRequestError && ['OUTCOME_UNKNOWN', 'NO_ANSWER'].includes(error.code)
+
 export interface RequestOptions {
   readonly method?: 'GET' | 'POST' | 'PUT' | 'DELETE'
   readonly params?: Params
@@ -29,13 +33,9 @@ export const isDemo = createStore(false)
 /** The token lives only as long as the tab. */
 export const readToken = (): string | null => sessionStorage.getItem('token')
 
-/** Reloads the page, so that nothing that one user has seen is left for the next. */
 export function setToken(token: string | null): void {
-  // A user with an unsaved draft can still cancel the reload, and then needs the old token.
-  addEventListener('pagehide', () =>
-    token === null ? sessionStorage.removeItem('token') : sessionStorage.setItem('token', token),
-  )
-  location.reload()
+  if (token === null) sessionStorage.removeItem('token')
+  else sessionStorage.setItem('token', token)
 }
 
 /** Sends one request, and never retries it. Throws a {@link ApiRequestError}. */
@@ -46,7 +46,7 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
   const response = await fetch(withParams(`..${path}`, params), {
     ...rest,
     signal,
-    headers: { ...headers, ...(token !== null && { Authorization: `Bearer ${token}` }) },
+    headers: { ...(token !== null && { Authorization: `Bearer ${token}` }), ...headers },
     // Otherwise the `Basic` challenge of a 401 would open the browser's own dialog.
     credentials: 'omit',
     cache: 'no-store',

@@ -39,6 +39,15 @@ export function keysHref({ name, hashed }: Keyspace, shown: { prefix?: Bytes; ke
 /** An address drops empty parameters, so the empty key is written as bare padding. */
 export const keyParam = (key: Bytes): string => toBase64url(key) || '='
 
+/** Reads a key from an address. A missing or damaged one counts as the empty key. */
+export function bytesParam(params: URLSearchParams, name: string): Bytes {
+  try {
+    return fromBase64url(params.get(name) ?? '')
+  } catch {
+    return ''
+  }
+}
+
 /** The keyspaces that the user may read. The default one and granted ones may still be empty. */
 export function useKeyspaces(): { keyspaces: Keyspace[]; isLoading: boolean; error: Error | null } {
   const me = useMe()
@@ -135,14 +144,27 @@ async function sendIfUnchanged(keyspace: Keyspace, key: Bytes, version: string |
   }
 }
 
+export interface Write {
+  readonly keyspace: Keyspace
+  readonly key: Bytes
+  readonly value: Bytes
+  readonly expiresAt: number | undefined
+  readonly ttlMs: number | undefined
+}
+
 /** Writes only if the key still has `version`, or, without one, only if it does not exist. */
 export async function writeEntry(
-  keyspace: Keyspace,
-  key: Bytes,
-  value: Bytes,
-  { version, ...expiry }: { version: string | undefined; expiresAt?: number | undefined; ttlMs?: number | undefined },
+  { keyspace, key, value, ...expiry }: Write,
+  version: string | undefined,
 ): Promise<void> {
   await sendIfUnchanged(keyspace, key, version, { method: 'PUT', params: expiry, body: toArray(value) })
+}
+
+/** True if the entry is what `write` would have left. The moment at which a TTL began is unknown. */
+export async function isResultOf({ keyspace, key, value, expiresAt, ttlMs }: Write, entry: Entry): Promise<boolean> {
+  const hasExpiry = ttlMs === undefined ? entry.expiresAt === expiresAt : entry.expiresAt !== undefined
+  if (!hasExpiry || entry.size !== value.length) return false
+  return (entry.value ?? (await readEntry(keyspace, key, true))?.value) === value
 }
 
 export async function deleteEntry(keyspace: Keyspace, key: Bytes, version: string): Promise<void> {

@@ -6,8 +6,8 @@ export type Bytes = string
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 const encoder = new TextEncoder()
 
-/** Characters that are invisible, or that reorder their neighbours. */
-const HIDDEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu
+/** Characters that are invisible, or that reorder their neighbours, apart from tabs and line ends. */
+const HIDDEN = /(?![\t\n]|\r\n)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu
 
 export function toArray(bytes: Bytes): Uint8Array<ArrayBuffer> {
   const array = new Uint8Array(bytes.length)
@@ -50,9 +50,26 @@ export function tryFromHex(text: string): Bytes | undefined {
 
 /** Escapes hidden characters, except for tabs and the line ends LF and CRLF. */
 export const showText = (text: string): string =>
-  replaceHidden(text.replaceAll('\r\n', '\n'), HIDDEN, (char) =>
-    char === '\n' || char === '\t' ? char : escaped(fromText(char)),
-  )
+  piecesOf(text)
+    .map(({ shown }) => shown.replaceAll('\r\n', '\n'))
+    .join('')
+
+/** A part of what the page shows of a value. */
+export interface Piece {
+  readonly shown: string
+  /** What a copy of it has to contain, if that is not the text that is shown. */
+  readonly copied?: string
+}
+
+/** Cuts a text into visible parts and the escapes of the hidden characters between them. */
+export function piecesOf(text: string): Piece[] {
+  // Each hidden character turns into as many NULs as it is long, and NUL is hidden itself.
+  const masked = replaceHidden(text, HIDDEN, (char) => '\0'.repeat(char.length))
+  return Array.from(masked.matchAll(/\0+|[^\0]+/g), ({ 0: run, index }) => {
+    const part = text.slice(index, index + run.length)
+    return run.startsWith('\0') ? { shown: escaped(fromText(part)), copied: part } : { shown: part }
+  })
+}
 
 /** Returns undefined if the value is not UTF-8, or has a control character that cannot be typed. */
 export function tryEditableText(value: Bytes): string | undefined {
@@ -67,13 +84,19 @@ export function prefixEnd(prefix: Bytes): Bytes | undefined {
 }
 
 /** Sixteen bytes per line: the offset, the bytes in hex, and the printable ones as text. */
-export function hexDump(bytes: Bytes): string {
-  const lines: string[] = []
+export function hexDump(bytes: Bytes): Piece[] {
+  const pieces: Piece[] = []
   for (let at = 0; at < bytes.length; at += 16) {
     const line = bytes.slice(at, at + 16)
-    lines.push(`${at.toString(16).padStart(6, '0')}  ${toHex(line).padEnd(47)}  ${line.replace(/[^ -~]/g, '·')}`)
+    const hex = toHex(line)
+    // Pasted into the editor, the margins could pass for more bytes.
+    pieces.push(
+      { shown: `${at.toString(16).padStart(6, '0')}  `, copied: '' },
+      { shown: hex },
+      { shown: `${' '.repeat(49 - hex.length)}${line.replace(/[^ -~]/g, '·')}\n`, copied: '\n' },
+    )
   }
-  return lines.join('\n')
+  return pieces
 }
 
 /** Quotes a word for a POSIX shell. */
@@ -106,8 +129,8 @@ export function tryIndentJson(json: string): JsonToken[] | undefined {
   let depth = 0
   const newLine = (): string => `\n${'  '.repeat(Math.min(depth, INDENT_MAX))}`
   return Array.from(json.matchAll(JSON_TOKEN), ([text]): JsonToken => {
-    if (text.endsWith(':')) return { kind: 'name', text: `${showText(text)} ` }
-    if (text.startsWith('"')) return { kind: 'string', text: showText(text) }
+    if (text.endsWith(':')) return { kind: 'name', text: `${text} ` }
+    if (text.startsWith('"')) return { kind: 'string', text }
     if (text === '{' || text === '[') depth++
     else if (text === '}' || text === ']') depth--
     else if (text !== ',') return { kind: 'literal', text }

@@ -39,3 +39,6 @@ export const formatAge = ifKnown((ms) => {
 export const plural = (count: number, noun: string): string => `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`
 
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)
+
+/** A key can have thousands of bytes, and keys often differ only at their ends. */
+export const shorten = (title: string): string => title.replace(/^(.{50}).{10,}(.{30})$/su, '$1…$2')

@@ -51,10 +51,12 @@ export function tryMainKeyspaceOf(span: Span): Keyspace | undefined {
   return overlaps(span, keyspaceSpan(DEFAULT_KEYSPACE)) ? DEFAULT_KEYSPACE : tryKeyspaceOf(span)
 }
 
+/** The store keeps its own data, such as locks, in keyspaces with such names. */
+export const isReservedName = (name: string): boolean => name.startsWith('cordillera.')
+
 /** Lists each keyspace once: the default one, then the users' others, and then the store's own. */
 export function sortKeyspaces(keyspaces: readonly Keyspace[]): Keyspace[] {
-  const rank = ({ name }: Keyspace): number =>
-    name === DEFAULT_KEYSPACE.name ? 0 : name.startsWith('cordillera.') ? 2 : 1
+  const rank = ({ name }: Keyspace): number => (name === DEFAULT_KEYSPACE.name ? 0 : isReservedName(name) ? 2 : 1)
   const distinct = new Map(keyspaces.map((keyspace) => [showKeyspace(keyspace), keyspace]))
   return [...distinct.values()].sort((a, b) => rank(a) - rank(b) || (storedKey(a, '') < storedKey(b, '') ? -1 : 1))
 }

@@ -1,16 +1,27 @@
-import { duration, type KeySyntax, readField, showKey, TTL_MS_MAX, tryReadKey } from '@cordillera/base'
+import { duration, type KeySyntax, readField, showKey, TTL_MS_MAX, tryReadKey, tryShowTuple } from '@cordillera/base'
 import { useMemo, useState } from 'react'
 import { route, withParams } from '../data/browser.js'
-import { deleteEntry, type Entry, KeyConflictError, keyParam, useKeyspaces, writeEntry } from '../data/keys.js'
+import { isOutcomeUnknown } from '../data/http.js'
+import {
+  bytesParam,
+  deleteEntry,
+  type Entry,
+  isResultOf,
+  KeyConflictError,
+  keyParam,
+  useKeyspaces,
+  type Write,
+  writeEntry,
+} from '../data/keys.js'
 import { useMe } from '../data/queries.js'
 import { type Bytes, shellKey, shellWord, showText } from '../model/bytes.js'
 import { formatBytes, formatDate } from '../model/format.js'
 import { mayWriteIn } from '../model/rights.js'
-import { type Keyspace, storedKey } from '../model/spans.js'
+import { isReservedName, type Keyspace, storedKey } from '../model/spans.js'
 import { Field, Notice } from '../parts/basics.js'
-import { ActionDialog, dialog } from '../parts/dialog.js'
+import { ActionDialog, dialog, type Outcome } from '../parts/dialog.js'
 import { KeySyntaxChoice } from '../parts/key-syntax-choice.js'
-import { KeyspaceField } from '../parts/keyspace-field.js'
+import { KeyspaceField, ReservedNameNotice } from '../parts/keyspace-field.js'
 import { draftOf, tryValueOf, type ValueDraft, ValueField } from '../parts/value-field.js'
 import { ValueView } from '../parts/value-view.js'
 
@@ -42,12 +53,23 @@ interface Form {
   readonly isExpiryRemoved: boolean
 }
 
+/** What the dialog has learned from failed writes. A write may fail after the dialog was closed. */
+interface Failures {
+  /** The writes that may have taken effect. */
+  readonly unanswered: Write[]
+  conflict?: KeyConflictError
+  /** The expiry of the last version that the dialog knew, before the key went missing. */
+  lostExpiresAt?: number | undefined
+}
+
 interface EditProps extends KeyProps {
   readonly entry?: Entry
+  /** How to show the beginning of a new key. */
+  readonly syntax?: KeySyntax
   /** The state in which the dialog was closed before its draft was saved. */
   readonly reopened?: {
     readonly form: Form
-    readonly conflict: KeyConflictError | undefined
+    readonly failures: Failures
     readonly error: Error | undefined
   }
 }
@@ -57,16 +79,14 @@ export function EditDialog(props: EditProps) {
   const { entryKey, entry, reopened } = props
   const [initial] = useState<Form>(() => ({
     keyspace: props.keyspace,
-    keyText: showKey(entryKey),
-    syntax: 'escaped',
+    ...nameOf(entryKey, props.syntax),
     draft: draftOf(entry?.value ?? '', 'text'),
     ttlText: '',
     isExpiryRemoved: false,
   }))
   const [form, setForm] = useState(reopened?.form ?? initial)
-  const [conflict, setConflict] = useState(
-    reopened?.error instanceof KeyConflictError ? reopened.error : reopened?.conflict,
-  )
+  const [failures] = useState<Failures>(reopened?.failures ?? { unanswered: [] })
+  const [{ conflict, lostExpiresAt }, showFailures] = useState({ ...failures })
   const change = (changes: Partial<Form>): void => setForm({ ...form, ...changes })
   const { keyspace, keyText, syntax, draft, ttlText } = form
   const parsed = tryReadKey(keyText, syntax)
@@ -75,7 +95,12 @@ export function EditDialog(props: EditProps) {
   // After a conflict, the write replaces the version that the dialog then shows.
   const current = conflict?.storedKey === storedKey(keyspace, key) ? conflict.current : undefined
   const replaced = current === undefined ? entry : current
-  const isExpiryRemoved = form.isExpiryRemoved && replaced?.expiresAt !== undefined
+  // That moment may have passed, so it cannot be kept, and the user has to choose.
+  const lostExpiry = current === null ? lostExpiresAt : undefined
+  const hadExpiry = (replaced?.expiresAt ?? lostExpiry) !== undefined
+  const isExpiryRemoved = form.isExpiryRemoved && hadExpiry
+  const needsExpiry = lostExpiry !== undefined && ttlText === '' && !isExpiryRemoved
+  const isReserved = entry === undefined && isReservedName(keyspace.name)
   const { value: ttlMs, problem: ttlProblem } =
     ttlText === '' || isExpiryRemoved ? {} : readField('The expiry', ttlText, parseTtl)
   const expiresAt = ttlMs === undefined && !isExpiryRemoved ? replaced?.expiresAt : undefined
@@ -88,18 +113,29 @@ export function EditDialog(props: EditProps) {
   const hasDraft =
     value !== (entry?.value ?? '') || keyText !== initial.keyText || ttlText !== '' || isExpiryRemoved || !!conflict
 
-  async function save(): Promise<undefined> {
+  async function save(): Promise<Outcome | undefined> {
     const opened = dialog.get()
+    const write = { keyspace, key, value: value!, expiresAt, ttlMs }
+    let outcome: Outcome | undefined
     try {
-      await writeEntry(keyspace, key, value!, { version: replaced?.version, expiresAt, ttlMs })
+      await writeEntry(write, replaced?.version)
     } catch (error) {
-      if (error instanceof KeyConflictError) setConflict(error)
-      throw error
+      if (isOutcomeUnknown(error)) failures.unanswered.push(write)
+      if (!(error instanceof KeyConflictError)) throw error
+      const own = error.current ? await findWriterOf(error.storedKey, error.current, failures.unanswered) : undefined
+      if (own === undefined || own.value !== value || own.ttlMs !== ttlMs || own.expiresAt !== expiresAt) {
+        failures.conflict = error
+        failures.lostExpiresAt = replaced?.expiresAt
+        showFailures({ ...failures })
+        throw own ? new Error('your earlier attempt was saved, but not what you have changed since') : error
+      }
+      outcome = { outcome: 'This value is already saved.' }
     }
     if (dialog.get() === opened) selectKey(keyspace, key)
+    return outcome
   }
   function reopen(error: Error | undefined): void {
-    dialog.set(<EditDialog {...props} reopened={{ form, conflict, error }} />)
+    dialog.set(<EditDialog {...props} reopened={{ form, failures, error }} />)
   }
 
   return (
@@ -109,28 +145,34 @@ export function EditDialog(props: EditProps) {
       command={[commandOf('put', keyspace, key), ...flags].filter(Boolean).join(' ')}
       verb={current ? 'Overwrite' : current === null ? 'Create again' : 'Save'}
       isDangerous={!!current}
-      isReady={key !== '' && value !== undefined && ttlProblem === undefined}
+      isReady={key !== '' && value !== undefined && ttlProblem === undefined && !needsExpiry && !isReserved}
       run={save}
       reopen={hasDraft ? reopen : undefined}
       earlierError={reopened?.error}
     >
       {entry === undefined && <NameFields form={form} isValid={parsed !== undefined} onChange={change} />}
+      {isReserved && <ReservedNameNotice />}
       <div className="beside">
         <ValueField draft={draft} value={value} onChange={(draft) => change({ draft })} />
-        {current && <CurrentValue entry={current} />}
+        {current && <CurrentValue entry={current} draftMode={draft.mode} />}
       </div>
+      {lostExpiry !== undefined && (
+        <Notice tone="warning">
+          The key was set to expire on {formatDate(lostExpiry)}. Give it a new expiry, or remove the expiry.
+        </Notice>
+      )}
       <div className="row ends">
         <Field label="Expires after, such as 90 s or 10 min">
           <input
             className="input"
             aria-invalid={ttlProblem !== undefined}
             disabled={isExpiryRemoved}
-            placeholder={expiresAt === undefined ? 'Never' : `Keep ${formatDate(expiresAt)}`}
+            placeholder={needsExpiry ? '' : expiresAt === undefined ? 'Never' : `Keep ${formatDate(expiresAt)}`}
             value={isExpiryRemoved ? '' : ttlText}
             onChange={({ target }) => change({ ttlText: target.value })}
           />
         </Field>
-        {replaced?.expiresAt !== undefined && (
+        {hadExpiry && (
           <label className="row">
             <input
               className="switch"
@@ -147,6 +189,19 @@ export function EditDialog(props: EditProps) {
   )
 }
 
+/** Under a filter for tuples, the beginning of the key is shown as a tuple if it is one. */
+function nameOf(key: Bytes, syntax: KeySyntax = 'escaped'): Pick<Form, 'keyText' | 'syntax'> {
+  const tuple = syntax === 'tuple' ? key && tryShowTuple(key) : undefined
+  return tuple === undefined ? { keyText: showKey(key), syntax: 'escaped' } : { keyText: tuple, syntax }
+}
+
+/** The latest of `writes` that would have left this entry. */
+async function findWriterOf(key: Bytes, entry: Entry, writes: readonly Write[]): Promise<Write | undefined> {
+  for (const write of writes.toReversed())
+    if (storedKey(write.keyspace, write.key) === key && (await isResultOf(write, entry))) return write
+  return undefined
+}
+
 function effectOf(replaced: Entry | null | undefined, current: Entry | null | undefined): string {
   if (current) return 'Copy what you need from the stored value into yours. Overwrite then replaces only that version.'
   return replaced
@@ -154,10 +209,14 @@ function effectOf(replaced: Entry | null | undefined, current: Entry | null | un
     : 'The key is written only if it does not exist yet.'
 }
 
-/** Shows a key on the page Keys, which keeps its filter and its switches. */
+/** Shows a key on the page Keys, which keeps its switches, and its filter unless that hides the key. */
 function selectKey({ name, hashed }: Keyspace, key: Bytes): void {
   const { page, params } = route.get()
   const kept = page === 'keys' || page === '' ? Object.fromEntries(params) : {}
+  const prefix = bytesParam(params, 'prefix')
+  // A filter for tuples matches whole parts, and 0xff continues a part.
+  if (!key.startsWith(prefix) || (params.has('tuples') && key[prefix.length] === '\xff')) delete kept.prefix
+  if (key < bytesParam(params, 'from')) delete kept.from
   location.assign(withParams('#/keys', { ...kept, keyspace: name, hashed, key: keyParam(key) }))
 }
 
@@ -185,32 +244,39 @@ function NameFields(props: { form: Form; isValid: boolean; onChange(changes: Par
         />
       </div>
       <KeySyntaxChoice syntax={form.syntax} isValid={isValid} onChange={(syntax) => onChange({ syntax })} />
+      {form.syntax === 'escaped' && /^ | $/.test(form.keyText) && (
+        <Notice tone="neutral">The key begins or ends with a space, which is a part of it.</Notice>
+      )}
     </>
   )
 }
 
 /** The value of the write that came first. The store does not record who sent it. */
-function CurrentValue({ entry: { version, size, value } }: { entry: Entry }) {
+function CurrentValue({ entry, draftMode }: { entry: Entry; draftMode?: ValueDraft['mode'] }) {
+  const { version, size, value } = entry
   return (
     <section className="current-value field" aria-label="Stored now">
       <span>Stored now, as version {version}</span>
       {value === undefined ? (
         <Notice tone="neutral">It has {formatBytes(size)}. To read it, close this dialog and load it.</Notice>
       ) : (
-        <ValueView value={value} />
+        <ValueView value={value} draftMode={draftMode} />
       )}
     </section>
   )
 }
 
 export function DeleteDialog({ keyspace, entryKey, entry }: KeyProps & { entry: Entry }) {
-  const [current, setCurrent] = useState<Entry | null>()
+  const [current, setCurrent] = useState<Entry>()
   const { version } = current ?? entry
-  async function remove(): Promise<undefined> {
+  async function remove(): Promise<Outcome | undefined> {
     try {
       await deleteEntry(keyspace, entryKey, version)
+      return undefined
     } catch (error) {
-      if (error instanceof KeyConflictError) setCurrent(error.current)
+      if (!(error instanceof KeyConflictError)) throw error
+      setCurrent(error.current ?? undefined)
+      if (error.current === null) return { outcome: 'The key is already gone.' }
       throw error
     }
   }
@@ -221,7 +287,6 @@ export function DeleteDialog({ keyspace, entryKey, entry }: KeyProps & { entry: 
       command={`${commandOf('del', keyspace, entryKey)} --if-match ${version}`}
       verb={current ? 'Delete anyway' : 'Delete'}
       isDangerous
-      isReady={current !== null}
       run={remove}
     >
       {current && <CurrentValue entry={current} />}

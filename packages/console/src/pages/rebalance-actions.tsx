@@ -5,11 +5,13 @@ import { useState } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { shellKey, shellWord, toBase64url } from '../model/bytes.js'
 import { capitalize, plural } from '../model/format.js'
-import { DEFAULT_KEYSPACE } from '../model/spans.js'
+import { ETCD_KEYSPACE } from '../model/rights.js'
+import { DEFAULT_KEYSPACE, isReservedName } from '../model/spans.js'
 import { Field, Loaded, Notice, Scroll } from '../parts/basics.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
 import { REBALANCE_PATH } from '../parts/forecast.js'
 import { KeySyntaxChoice } from '../parts/key-syntax-choice.js'
+import { ReservedNameNotice } from '../parts/keyspace-field.js'
 
 const RECOVERY_PATH = '/v1/admin/recovery'
 /** The most ranges that the API recovers in one request. */
@@ -60,9 +62,22 @@ export function ResumeDialog() {
   )
 }
 
-export function ScatterDialog() {
-  const [lines, prefix, keyspace] = [useText(), useText(), useText(DEFAULT_KEYSPACE.name)]
-  const [syntax, setSyntax] = useState<KeySyntax>('escaped')
+interface ScatterDraft {
+  readonly lines: string
+  readonly prefix: string
+  readonly keyspace: string
+  readonly syntax: KeySyntax
+  readonly error: Error | undefined
+}
+
+export const ScatterDialog = () => <ScatterForm />
+
+function ScatterForm({ reopened }: { reopened?: ScatterDraft }) {
+  const [lines, prefix] = [useText(reopened?.lines), useText(reopened?.prefix)]
+  const keyspace = useText(reopened?.keyspace ?? DEFAULT_KEYSPACE.name)
+  const [syntax, setSyntax] = useState(reopened?.syntax ?? 'escaped')
+  // The keys of etcd clients are a user's data too, and may need a scatter before an import.
+  const isReserved = isReservedName(keyspace.value) && keyspace.value !== ETCD_KEYSPACE
   const keys = lines.value.split('\n').filter(Boolean)
   const isPrefix = keys.length === 0
   const parsed = (isPrefix ? [prefix.value] : keys).map((text) => tryReadKey(text, syntax))
@@ -79,14 +94,20 @@ export function ScatterDialog() {
       ({ done } = await sendJson<{ done: boolean }>('POST', '/v1/admin/ranges/scatter', body, params, LONG_TIMEOUT_MS))
     return { outcome: 'The ranges are scattered.' }
   }
+  function reopen(error: Error | undefined): void {
+    const draft = { lines: lines.value, prefix: prefix.value, keyspace: keyspace.value, syntax, error }
+    dialog.set(<ScatterForm reopened={draft} />)
+  }
   return (
     <ActionDialog
       title="Split and scatter"
       effect="A range starts at each key, and those ranges spread over the nodes. Without keys, the ranges of the prefix spread. Keep this dialog open until it is done."
       command={['range scatter', flags, ...words].join(' ')}
       verb="Scatter"
-      isReady={isReady}
+      isReady={isReady && !isReserved}
       run={run}
+      reopen={isPrefix ? undefined : reopen}
+      earlierError={reopened?.error}
     >
       <Field label="Keys, one on each line">
         <textarea {...lines} />
@@ -96,9 +117,10 @@ export function ScatterDialog() {
           <input {...prefix} disabled={keys.length > 0} placeholder="The whole keyspace" />
         </Field>
         <Field label="Keyspace">
-          <input {...keyspace} required />
+          <input {...keyspace} aria-invalid={isReserved} required />
         </Field>
       </div>
+      {isReserved && <ReservedNameNotice />}
       <KeySyntaxChoice syntax={syntax} isValid={isReady} onChange={setSyntax} />
     </ActionDialog>
   )

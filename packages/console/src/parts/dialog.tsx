@@ -5,7 +5,7 @@ import { type MouseEvent, type ReactNode, useLayoutEffect, useRef } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { queryClient } from '../data/queries.js'
 import { createStore } from '../data/store.js'
-import { capitalize } from '../model/format.js'
+import { capitalize, shorten } from '../model/format.js'
 import { Badge, Button, Command, Failure, Notice } from './basics.js'
 import { OPERATOR_TONES, OperatorIcon, OperatorTitle, UndoNotice } from './operators.js'
 import { useUnfinished } from './unfinished.js'
@@ -33,6 +33,7 @@ export function Modal({ label, className, children }: { label: string; className
 }
 
 export type StartedAction = { readonly operator: OperatorInfo }
+export type Outcome = { readonly outcome: string }
 
 interface ActionProps {
   readonly title: string
@@ -43,7 +44,7 @@ interface ActionProps {
   readonly isDangerous?: boolean
   readonly isReady?: boolean
   /** The dialog follows the operator that this starts, or shows the outcome, or else closes. */
-  run(): Promise<StartedAction | { readonly outcome: string } | undefined>
+  run(): Promise<StartedAction | Outcome | undefined>
   /** Given while the fields hold a draft. It opens the dialog again with that draft. */
   readonly reopen?: ((error: Error | undefined) => void) | undefined
   /** The failure of an attempt before the dialog was reopened. */
@@ -85,7 +86,7 @@ export function ActionDialog({
   }
   const canRun = isReady && !isPending && data === undefined
   return (
-    <Modal label={title}>
+    <Modal label={shorten(title)}>
       <form
         onSubmit={(event) => {
           event.preventDefault()
@@ -94,7 +95,7 @@ export function ActionDialog({
       >
         <div className="stack">
           <header>
-            <h2>{title}</h2>
+            <h2>{shorten(title)}</h2>
             <p className="muted">{effect}</p>
           </header>
           {children && (

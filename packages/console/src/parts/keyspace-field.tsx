@@ -1,6 +1,6 @@
 import { useState } from 'react'
 import { type Keyspace, showKeyspace, sortKeyspaces } from '../model/spans.js'
-import { Field } from './basics.js'
+import { Field, Notice } from './basics.js'
 
 interface Props {
   readonly label: string
@@ -10,6 +10,14 @@ interface Props {
   readonly disabled?: boolean
   readonly value: Keyspace
   onChange(keyspace: Keyspace): void
+}
+
+export function ReservedNameNotice() {
+  return (
+    <Notice tone="neutral">
+      Names that begin with <code>cordillera.</code> are for the store’s own data. Choose another keyspace.
+    </Notice>
+  )
 }
 
 const ANOTHER = 'Another keyspace…'

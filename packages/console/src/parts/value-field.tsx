@@ -1,25 +1,28 @@
-import { useRef, useState } from 'react'
+import { type InputEvent, type SyntheticEvent, useRef, useState } from 'react'
+import { rememberCopy, tryCopiedText } from '../data/clipboard.js'
 import { type Bytes, fromText, toHex, tryEditableText, tryFromHex } from '../model/bytes.js'
-import { applyChange, LINE_ENDS, lineEndsOf, withLineEnds } from '../model/line-ends.js'
+import {
+  applyChange,
+  type EditedText,
+  editedTextOf,
+  LINE_ENDS,
+  lineEndsOf,
+  selectedText,
+  withLineEnds,
+} from '../model/line-ends.js'
 import { Choice, Field, Notice } from './basics.js'
 
-export interface ValueDraft {
+export interface ValueDraft extends EditedText {
   readonly mode: 'text' | 'hex'
-  /** With its true line ends, which the field does not show. */
-  readonly text: string
-  /** The end of a line that the user types. */
-  readonly typedEnd: string
 }
 
 /** A value that cannot be typed is edited as hex. */
 export function draftOf(value: Bytes, wanted: ValueDraft['mode']): ValueDraft {
   const text = wanted === 'text' ? tryEditableText(value) : undefined
-  return text === undefined ? { mode: 'hex', text: toHex(value), typedEnd: '\n' } : textDraftOf(text, '\n')
+  return { mode: text === undefined ? 'hex' : 'text', ...editedTextOf(text ?? toHex(value)) }
 }
 
-function textDraftOf(text: string, lastTypedEnd: string): ValueDraft {
-  return { mode: 'text', text, typedEnd: /\r?\n/.exec(text)?.[0] ?? lastTypedEnd }
-}
+const HISTORY_INPUTS: Readonly<Record<string, 'undo' | 'redo'>> = { historyUndo: 'undo', historyRedo: 'redo' }
 
 /** Returns undefined if the draft is not valid hex. */
 export const tryValueOf = ({ mode, text }: ValueDraft): Bytes | undefined =>
@@ -33,17 +36,21 @@ interface Props {
 }
 
 export function ValueField({ draft, value, onChange }: Props) {
-  const pasted = useRef<string>(undefined)
+  const transferred = useRef('')
   const [refused, setRefused] = useState<ValueDraft>()
   const lineEnds = draft.mode === 'text' ? lineEndsOf(draft.text) : undefined
-  function onInput({ value: field, selectionEnd: caret }: HTMLTextAreaElement): void {
-    const change = { field, caret, pasted: pasted.current }
-    pasted.current = undefined
-    if (draft.mode === 'hex') onChange({ ...draft, text: field })
-    else onChange(textDraftOf(applyChange(draft.text, change, draft.typedEnd), draft.typedEnd))
+  function onInput({ currentTarget, nativeEvent: { inputType } }: InputEvent<HTMLTextAreaElement>): void {
+    const { value: field, selectionEnd: caret } = currentTarget
+    const pasted = ['insertFromPaste', 'insertFromDrop'].includes(inputType) ? transferred.current : undefined
+    const copied = pasted && tryCopiedText(pasted)
+    const change = { field, caret, pasted: copied ?? pasted, isExact: !!copied, history: HISTORY_INPUTS[inputType] }
+    onChange(draft.mode === 'hex' ? { ...draft, text: field } : { mode: 'text', ...applyChange(draft, change) })
+  }
+  function onCopy({ currentTarget: { selectionStart, selectionEnd } }: SyntheticEvent<HTMLTextAreaElement>): void {
+    if (selectionStart < selectionEnd) rememberCopy(selectedText(draft.text, selectionStart, selectionEnd))
   }
   function remember(transfer: DataTransfer): void {
-    pasted.current = transfer.getData('text/plain')
+    transferred.current = transfer.getData('text/plain')
   }
   function chooseMode(mode: ValueDraft['mode']): void {
     if (value === undefined || mode === draft.mode) return
@@ -62,7 +69,10 @@ export function ValueField({ draft, value, onChange }: Props) {
           value={withLineEnds(draft.text, '\n')}
           onPaste={({ clipboardData }) => remember(clipboardData)}
           onDrop={({ dataTransfer }) => remember(dataTransfer)}
-          onInput={({ currentTarget }) => onInput(currentTarget)}
+          onCopy={onCopy}
+          onCut={onCopy}
+          onDragStart={onCopy}
+          onInput={onInput}
         />
       </Field>
       <div className="row">
@@ -76,7 +86,8 @@ export function ValueField({ draft, value, onChange }: Props) {
               options={['LF', 'CRLF']}
               value={lineEnds}
               onChange={(name) =>
-                name !== 'mixed' && onChange(textDraftOf(withLineEnds(draft.text, LINE_ENDS[name]), draft.typedEnd))
+                name !== 'mixed' &&
+                onChange({ mode: 'text', ...editedTextOf(withLineEnds(draft.text, LINE_ENDS[name])) })
               }
             />
           </>

@@ -1,9 +1,10 @@
 import { Download } from 'lucide-react'
 import { useMemo, useState } from 'react'
-import { type Bytes, hexDump, showText, toArray, tryIndentJson, tryText } from '../model/bytes.js'
+import { type Bytes, hexDump, piecesOf, toArray, tryIndentJson, tryText } from '../model/bytes.js'
 import { tryMsgpackJson } from '../model/encodings.js'
 import { lineEndsOf } from '../model/line-ends.js'
 import { Button, Choice, Scroll } from './basics.js'
+import { ExactText, renderPieces } from './exact-text.js'
 
 /** A browser needs seconds to lay out more than this. */
 const SHOWN_BYTES_MAX = 128 * 1024
@@ -14,8 +15,11 @@ function download(value: Bytes): void {
   URL.revokeObjectURL(href)
 }
 
-/** Renders a value only as text nodes, so that no value can run as script. */
-export function ValueView({ value }: { value: Bytes }) {
+/**
+ * Renders a value only as text nodes, so that no value can run as script. Beside a draft, it starts
+ * in the draft's mode, because a copy from another view would not have the value's bytes.
+ */
+export function ValueView({ value, draftMode }: { value: Bytes; draftMode?: 'text' | 'hex' | undefined }) {
   const [chosen, setChosen] = useState<string>()
   const isCut = value.length > SHOWN_BYTES_MAX
   const text = useMemo(() => tryText(value)?.slice(0, SHOWN_BYTES_MAX), [value])
@@ -26,16 +30,17 @@ export function ValueView({ value }: { value: Bytes }) {
   // Many short values are valid MessagePack by chance, so only an object or array comes before hex.
   const binary = unpackedTokens ? ['MessagePack', 'hex'] : ['hex', ...(unpacked ? ['MessagePack'] : [])]
   const views = [...(tokens ? ['JSON'] : []), ...(text === undefined ? [] : ['text']), ...binary]
-  const view = views.find((one) => one === chosen) ?? views[0]!
+  const view =
+    views.find((one) => one === chosen) ?? (draftMode && (views.includes(draftMode) ? draftMode : 'hex')) ?? views[0]!
   const content = useMemo(() => {
-    if (view === 'hex') return hexDump(value.slice(0, SHOWN_BYTES_MAX))
-    if (view === 'text') return showText(text!)
+    if (view === 'hex') return renderPieces(hexDump(value.slice(0, SHOWN_BYTES_MAX)))
+    if (view === 'text') return renderPieces(piecesOf(text!))
     const shown = view === 'JSON' ? tokens : unpackedTokens
-    if (shown === undefined) return showText(unpacked!)
+    if (shown === undefined) return renderPieces(piecesOf(unpacked!))
     return shown.map(({ kind, text }, i) => (
       // biome-ignore lint/suspicious/noArrayIndexKey: the tokens have no other identity
       <span key={i} className={kind}>
-        {text}
+        {kind === 'name' || kind === 'string' ? renderPieces(piecesOf(text)) : text}
       </span>
     ))
   }, [view, text, tokens, unpacked, unpackedTokens, value])
@@ -52,9 +57,9 @@ export function ValueView({ value }: { value: Bytes }) {
         </Button>
       </div>
       <Scroll label="Content" className="value">
-        <pre className={view === 'MessagePack' ? 'JSON' : view}>
+        <ExactText className={view === 'MessagePack' ? 'JSON' : view}>
           {value === '' ? <span className="muted">The value is empty.</span> : content}
-        </pre>
+        </ExactText>
       </Scroll>
     </>
   )

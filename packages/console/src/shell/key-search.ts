@@ -43,9 +43,11 @@ const NOUNS = { escaped: 'key', tuple: 'tuple' } as const
 function readingsOf(text: string): Reading[] {
   if (text === '') return []
   // A search changes nothing, so a backslash that begins no escape can stand for itself.
-  const plain: Reading = { syntax: 'escaped', key: tryReadKey(text, 'escaped') ?? fromText(text) }
+  const plainOf = (text: string): Reading => ({ syntax: 'escaped', key: tryReadKey(text, 'escaped') ?? fromText(text) })
+  // A space at either end may be a part of the key, or may have been copied along with it.
+  const plain = [...new Set([text, text.trim() || text])].map(plainOf)
   const tuple = tryReadKey(text, 'tuple')
-  return tuple ? [plain, { syntax: 'tuple', key: tuple }] : [plain]
+  return tuple ? [...plain, { syntax: 'tuple', key: tuple }] : plain
 }
 
 const candidatesOf = (readings: readonly Reading[], keyspaces: readonly Keyspace[]): Candidate[] =>
@@ -112,7 +114,9 @@ export function useKeyResults(text: string, ranges: readonly Range[]) {
   const matches = data?.matches ?? []
   // A key has a range even if it does not exist, or if the user may not read it.
   const located =
-    matches.length > 0 ? matches : candidatesOf(readings, sortKeyspaces([DEFAULT_KEYSPACE, ...keyspacesOf(ranges)]))
+    matches.length > 0
+      ? matches
+      : candidatesOf(readingsOf(text.trim()), sortKeyspaces([DEFAULT_KEYSPACE, ...keyspacesOf(ranges)]))
   const isSearching = isEnabled && (isLoading || data === undefined)
   const failure = isEnabled ? (error ?? data?.error) : undefined
   const searched = plural(keyspaces.length, 'keyspace')

@@ -2,7 +2,7 @@ import type { Diagnosis } from '@cordillera/api'
 import { LogOut, Moon, Pause, Play, Search, SearchX, Sun } from 'lucide-react'
 import { Component, type ReactNode, useEffect, useRef } from 'react'
 import { isDark, isPaused, type Route, route, toggleTheme } from '../data/browser.js'
-import { isDemo, setToken } from '../data/http.js'
+import { isDemo } from '../data/http.js'
 import { queryClient, useMe, useOverview, usePoll } from '../data/queries.js'
 import { type Cluster, healthTone } from '../model/cluster.js'
 import { capitalize, formatClock, formatCount } from '../model/format.js'
@@ -20,6 +20,7 @@ import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
 import { closeDialog, dialog } from '../parts/dialog.js'
 import { UnfinishedNotices } from '../parts/unfinished.js'
 import { DemoBar } from './demo-bar.js'
+import { askToLogOut } from './log-out.js'
 import { MENU_PAGES, menuPagesOf } from './menu-pages.js'
 import { SearchDialog } from './search.js'
 
@@ -174,7 +175,7 @@ function Sidebar(props: { cluster: Cluster | undefined; page: string; problemCou
           title={dark ? 'Use the light theme' : 'Use the dark theme'}
           onClick={toggleTheme}
         />
-        {me.enforced && <Button icon={LogOut} title="Log out" onClick={() => setToken(null)} />}
+        {me.enforced && <Button icon={LogOut} title="Log out" onClick={askToLogOut} />}
       </div>
     </header>
   )
