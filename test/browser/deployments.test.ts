@@ -23,7 +23,11 @@ async function startProxy({ url, certs }: NodeProcess): Promise<string> {
     if (!req.url!.startsWith(PREFIX)) return void res.writeHead(404).end()
     const path = req.url!.slice(PREFIX.length - 1)
     const sent = request(url, { method: req.method, path, headers: req.headers, ca, servername: 'localhost' })
-    sent.on('response', (answer) => pipeline(answer, res.writeHead(answer.statusCode!, answer.headers), () => {}))
+    sent.on('response', (answer) => {
+      // The browser gives up its polls when it leaves a page.
+      if (res.destroyed) answer.destroy()
+      else pipeline(answer, res.writeHead(answer.statusCode!, answer.headers), () => {})
+    })
     req.pipe(sent).on('error', () => res.destroy())
   })
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
