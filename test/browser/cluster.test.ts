@@ -58,7 +58,16 @@ test('an action shows that it runs, does only what the page showed, and hides no
   const rows = ['', ...[...'abcdefghij'].map((letter) => `default\x00key-${letter}`)]
   const writesPerSec = [rows.map((_, row) => (row < 10 ? 900 + row : 0)), rows.map((_, row) => (row < 10 ? 0 : 3))]
   const readsPerSec = writesPerSec.map((column) => column.map(() => 0))
-  const heat = { stepMs: 10_000, timesMs: [10_000, 20_000], rows, readsPerSec, writesPerSec, silent: [], restarted: [] }
+  const heat = {
+    stepMs: 10_000,
+    timesMs: [10_000, 20_000],
+    rows,
+    readsPerSec,
+    writesPerSec,
+    continuedRows: [],
+    silent: [],
+    restarted: [],
+  }
   await page.route('**/v1/admin/heat', (route) => route.fulfill({ json: heat }))
   await tab.visit('heatmap', 'Hottest keys')
   const hottest = page.getByRole('region', { name: 'Table of the hottest keys' }).locator('tbody code').first()

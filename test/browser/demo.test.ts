@@ -1,4 +1,5 @@
 import type { DemoState, ScanAnswer } from '@cordillera/api'
+import type { Locator } from 'playwright-core'
 import { expect, test } from 'vitest'
 import { demoFlags, startDemo } from '../support/demo.ts'
 import { eventually } from '../support/eventually.ts'
@@ -13,10 +14,40 @@ test('the demo shows what runs, hides no result, and can start its nodes when al
   const admin = async (method: string, path: string, body = {}) =>
     expect((await fetch(`${url}/v1/admin/${path}`, { method, body: JSON.stringify(body) })).ok).toBe(true)
 
-  await tab.press('Check writes')
+  const button = (name: string) => bar.getByRole('button', { name, exact: true })
+  const hasFocus = (place: Locator) => place.evaluate((element) => element === document.activeElement)
+
+  await button('Check writes').press('Enter')
   await tab.sees('Nothing was checked', bar)
-  await tab.press('Dismiss the result')
+  expect(await hasFocus(button('Check writes'))).toBe(true)
+  await button('Dismiss the result').press('Enter')
   await tab.sees('Try to break them', bar)
+  expect(await hasFocus(bar)).toBe(true)
+
+  // The second click of a double click meets the button that has replaced the first.
+  const idle = await state()
+  const posted: string[] = []
+  let json: DemoState = { ...idle, tour: { ...idle.tour, state: 'running', step: 0 } }
+  await page.route('**/demo/**', (route) => {
+    if (route.request().method() === 'POST') {
+      posted.push(new URL(route.request().url()).pathname)
+      json = idle
+    }
+    return route.fulfill({ json })
+  })
+  await tab.press('Skip the tour')
+  await button('Tour').hover()
+  await page.mouse.down({ clickCount: 2 })
+  await page.mouse.up({ clickCount: 2 })
+  await Promise.all([page.waitForResponse('**/demo/check'), tab.press('Check writes')])
+  expect(posted).toEqual(['/demo/tour/stop', '/demo/check'])
+
+  // A node that starts before its peers reports an outage, so the page waits for all.
+  json = { ...idle, isStarting: true }
+  await page.getByRole('status', { name: 'Loading' }).waitFor()
+  await page.getByText('Ranges on nodes').waitFor({ state: 'detached' })
+  await page.unrouteAll()
+  await tab.sees('Ranges on nodes')
 
   await admin('PUT', 'settings', { placementEnabled: false })
   await tab.press('Tour')
@@ -47,8 +78,8 @@ test('the demo shows what runs, hides no result, and can start its nodes when al
 
   const add = bar.getByRole('button', { name: 'Add a node' })
   await add.dblclick()
-  await add.and(page.locator(':disabled')).waitFor()
-  await add.and(page.locator(':enabled')).waitFor()
+  await add.and(page.getByRole('button', { disabled: true })).waitFor()
+  await add.and(page.getByRole('button', { disabled: false })).waitFor()
   expect((await state()).nodes.map(({ nodeId }) => nodeId)).toEqual([1, 2])
 
   for (const nodeId of [1, 2]) {

@@ -104,11 +104,11 @@ test('among 36 processes and 6,000 ranges, the pages show a full disk and a dead
       first === 5 ? ({ space: 'out', freeBytes: 0 } as const) : ({ space: 'ample', freeBytes: 2 ** 40 } as const)
     return {
       ...real!,
-      ...{ nodeId, replicas: 500, leaders: 166, bytes: 2 ** 30, weight: first === 1 ? 0.5 : 1 },
+      ...{ nodeId, replicas: 500, leaders: 166, bytes: 2 ** 30, isSizePartial: false, weight: first === 1 ? 0.5 : 1 },
       ...(nodeId !== first && { machine: first }),
       locality: `region=europe-west,zone=europe-west-${'abc'[first % 3]},host=storage-${first}.internal.example`,
       disk: { condition: 'healthy', ...space },
-      ...(nodeId === 11 && { state: 'down', isSilent: true, disk: null }),
+      ...(nodeId === 11 && { state: 'down', isSilent: true, bytes: null, isSizePartial: true, disk: null }),
     }
   })
   const ranges = manyRanges(6_000, (i) => ({ leader: 1 + (i % 12), nodes: [1, 13, 25].map((id) => id + (i % 12)) }))
@@ -130,7 +130,16 @@ test('among 36 processes and 6,000 ranges, the pages show a full disk and a dead
   const rows = ranges.slice(1, 1_025).map(({ start }) => start)
   const timesMs = Array.from({ length: 60 }, (_, i) => 10_000 * (i + 1))
   const rates = timesMs.map(() => rows.map((_, row) => (row === 700 ? 900 : row % 7)))
-  const heat = { stepMs: 10_000, timesMs, rows, readsPerSec: rates, writesPerSec: rates, silent: [11], restarted: [] }
+  const heat = {
+    stepMs: 10_000,
+    timesMs,
+    rows,
+    readsPerSec: rates,
+    writesPerSec: rates,
+    continuedRows: [],
+    silent: [11],
+    restarted: [],
+  }
 
   const tab = await ConsolePage.open(node.url)
   const { page } = tab

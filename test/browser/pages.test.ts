@@ -270,7 +270,16 @@ test('the keyboard zooms the heatmap, the address keeps the zoom, and charts fet
   const rows = ['', ...[...'abcdefg'].map((letter) => `default\x00key-${letter}`)]
   const rates = timesMs.map((_, column) => rows.map((_, row) => 10 * row + column))
   const idle = rates.map((column) => column.map(() => 0))
-  const json = { stepMs: 10_000, timesMs, rows, readsPerSec: rates, writesPerSec: idle, silent: [], restarted: [] }
+  const json = {
+    stepMs: 10_000,
+    timesMs,
+    rows,
+    readsPerSec: rates,
+    writesPerSec: idle,
+    continuedRows: [],
+    silent: [],
+    restarted: [],
+  }
   await page.route('**/v1/admin/heat', (route) => route.fulfill({ json }))
   const heatmap = page.getByRole('application')
   const rowLabels = page.locator('.heat-keys code')

@@ -53,6 +53,9 @@ export type DemoState = Info<typeof DemoStateSchema>
 export const DemoStateSchema = Type.Object({
   nodes: Type.Array(DemoNodeSchema),
   nodesMax: Count,
+  isStarting: Type.Boolean({
+    description: 'The demo has not printed its welcome yet. Its nodes may report an outage.',
+  }),
   isAddingNode: Type.Boolean(),
   tour: TourSchema,
   load: Type.Object({

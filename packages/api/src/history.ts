@@ -22,6 +22,10 @@ export const HeatSchema = Type.Object({
   }),
   readsPerSec: HeatColumnsSchema,
   writesPerSec: HeatColumnsSchema,
+  continuedRows: Type.Array(Type.Array(Count), {
+    description:
+      'For each of `timesMs`: the indexes of the rows that were in one busy range with the row before. The rate of that range is the sum of its rows.',
+  }),
   silent: Type.Array(Count, { description: 'The nodes that did not answer. Their load may be missing.' }),
   restarted: Type.Array(Count, { description: 'The nodes whose earlier load is missing, because they restarted.' }),
 })

@@ -4,7 +4,9 @@ import { Count, type Info, Nullable, StoredKeySchema } from './parameters.js'
 
 const OverviewNodeSchema = Type.Object({
   ...NodeSchema.properties,
-  isSilent: Type.Boolean({ description: 'The node did not report. Its sizes, rates and latencies are 0 but unknown.' }),
+  bytes: Nullable(Type.Number(), 'The sizes that leaders report for its ranges. Null if nothing is known of its data.'),
+  isSizePartial: Type.Boolean({ description: '`bytes` lacks some ranges, such as those without a leader.' }),
+  isSilent: Type.Boolean({ description: 'The node did not report. Its rates and latencies are 0 but unknown.' }),
   silentSince: Nullable(Type.String(), 'ISO 8601. Null if the node reported, or if no node knows the time.'),
   startedAt: Nullable(Type.String(), 'When its process started (ISO 8601). Null if it is silent.'),
   release: Nullable(Type.String(), 'Null if it is silent.'),

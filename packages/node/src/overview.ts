@@ -1,7 +1,7 @@
 import type { ClusterInfo, Overview, OverviewNode, OverviewRanges, RangeState } from '@cordillera/api'
 import type { NodeId } from '@cordillera/base'
 import type { RegisteredNode } from '@cordillera/placement'
-import type { Descriptor } from '@cordillera/ranges'
+import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
 import type { DoctorInput } from './doctor/doctor-input.js'
 import { type ClusterView, describeNode } from './status/cluster-view.js'
@@ -16,32 +16,54 @@ const REFRESH_MS_PER_RANGE = 1
 export function describeOverview(input: DoctorInput, cluster: ClusterInfo): Overview {
   const { view } = input
   const ranges = describeRanges(view)
-  // Only leaders measure sizes.
-  const bytesOf = new Map<NodeId, number>()
-  ranges.bytes.forEach((bytes, i) => {
-    if (bytes !== null) for (const id of ranges.replicaNodes[i]!) bytesOf.set(id, (bytesOf.get(id) ?? 0) + bytes)
-  })
+  const sizes = sizesOfNodes(ranges)
   return {
     at: input.timeAgo(0),
     nodeId: input.self,
     refreshMs: Math.max(REFRESH_MS_MIN, REFRESH_MS_PER_RANGE * view.descriptors.length),
     cluster,
-    nodes: view.registered.map((node) => overviewOf(input, node, bytesOf.get(node.nodeId) ?? 0)),
+    nodes: view.registered.map((node) => overviewOf(input, node, sizes.get(node.nodeId) ?? NO_REPLICAS)),
     ranges,
   }
 }
 
-function overviewOf(input: DoctorInput, node: RegisteredNode, bytes: number): OverviewNode {
+interface NodeSize {
+  bytes: number
+  hasUserData: boolean
+  isPartial: boolean
+}
+
+const NO_REPLICAS: Readonly<NodeSize> = { bytes: 0, hasUserData: false, isPartial: false }
+
+/** Only leaders measure sizes. The system range is so small that its size may be missing. */
+function sizesOfNodes({ rangeId, bytes, replicaNodes }: OverviewRanges): Map<NodeId, NodeSize> {
+  const sizes = new Map<NodeId, NodeSize>()
+  for (const [i, measured] of bytes.entries()) {
+    for (const nodeId of replicaNodes[i]!) {
+      const size = sizes.getOrInsertComputed(nodeId, () => ({ ...NO_REPLICAS }))
+      size.bytes += measured ?? 0
+      if (rangeId[i] === SYSTEM_RANGE_ID) continue
+      if (measured === null) size.isPartial = true
+      else if (measured > 0) size.hasUserData = true
+    }
+  }
+  return sizes
+}
+
+function overviewOf(input: DoctorInput, node: RegisteredNode, size: NodeSize): OverviewNode {
   const info = describeNode(input.view, node)
   const report = input.view.reports.get(node.nodeId)
   if (report === undefined) {
     const silentSince = input.silentSince(node.nodeId)
-    return { ...info, isSilent: true, silentSince, startedAt: null, release: null, disk: null, memory: null }
+    const unknown = { bytes: null, startedAt: null, release: null, disk: null, memory: null }
+    return { ...info, ...unknown, isSizePartial: true, isSilent: true, silentSince }
   }
   const { uptimeMs, disk, memory } = report.healthStats
   return {
     ...info,
-    bytes,
+    // A node that may hold data must not look empty to someone who decides on a recovery.
+    bytes: size.isPartial && !size.hasUserData ? null : size.bytes,
+    isSizePartial: size.isPartial,
     isSilent: false,
     silentSince: null,
     startedAt: input.timeAgo(uptimeMs),

@@ -84,14 +84,14 @@ function useLastingError({ error, errorUpdateCount, isSuccess }: UseQueryResult)
   return isSuccess || errorUpdateCount === 0 ? undefined : (error ?? last)
 }
 
-export function useOverview() {
+export function useOverview(isEnabled: boolean) {
   const query = useQuery({
     queryKey: ['overview'],
     queryFn: async () => clusterOf(await getJson<Overview>('/v1/admin/overview', {}, OVERVIEW_TIMEOUT_MS)),
     refetchInterval: isPaused.use() ? false : ({ state }) => state.data?.refreshMs ?? FAST_POLL_MS,
     // Comparing thousands of ranges takes longer than drawing them.
     structuralSharing: false,
-    enabled: useMe().isViewer,
+    enabled: useMe().isViewer && isEnabled,
   })
   return { data: query.data, error: useLastingError(query), receivedAtMs: query.dataUpdatedAt }
 }

@@ -1,6 +1,6 @@
 import type { OperatorInfo } from '@cordillera/api'
 import { expect, test } from 'vitest'
-import { lastUndoOf, matches, pageOf } from './activity.js'
+import { filterTextOf, lastUndoOf, matches, pageOf } from './activity.js'
 
 test('a filter is plain text, and finds whole numbers', () => {
   const filters = ['', 'SPLIT ', 'range 20', '(hot', 'range 2', '.*']
@@ -10,6 +10,19 @@ test('a filter is plain text, and finds whole numbers', () => {
 test('a filter needs all of its words, in any order', () => {
   const filters = ['range 3 split', '7  SPLIT range  3', 'range 4 split', 'range 3 merge']
   expect(filters.map((filter) => matches('Split range 3 on node 4 #7', filter))).toEqual([true, true, false, false])
+})
+
+test('a filter finds an operator by its rule, its kind and other forms of its verb', () => {
+  const operators = [
+    { kind: 'split', reason: 'size: holds 70 MiB, more than the limit of 64 MiB' },
+    { kind: 'transfer-leader', nodeId: 2, reason: 'by command' },
+    { kind: 'change-replicas', goal: { add: 4, remove: 1 }, reason: 'by command' },
+    { kind: 'drain', rangeId: null, nodeId: 2, reason: 'by command' },
+  ].map((one: object) =>
+    filterTextOf({ operatorId: 1, rangeId: 2, state: 'done', step: 'done', ...one } as OperatorInfo),
+  )
+  const found = (filter: string) => operators.flatMap((text, i) => (matches(text, filter) ? i : []))
+  expect(['size', 'leader', 'moved', 'drained', 'splits'].map(found)).toEqual([[0], [1], [2], [3], [0]])
 })
 
 test('only a later operator that reverses the last command has undone it', () => {

@@ -26,6 +26,28 @@ export function splitKeyOf({ goal }: OperatorInfo): string | undefined {
   return `${showKeyspace({ name: goal.keyspace, hashed: goal.hashed === true })} › ${key}`
 }
 
+/** Other forms of a title's first word. The remaining verbs are regular. */
+const VERB_FORMS: Readonly<Record<string, string>> = {
+  Split: 'splits splitting',
+  Pin: 'pins pinned',
+  Merge: 'merges merged merging',
+  Transfer: 'transfers transferred leaders leadership',
+  Move: 'moves moved moving',
+  Copy: 'copies copied added',
+  Remove: 'removes removed',
+}
+
+/** What a filter searches: the row's text, the names that the commands print, and other verb forms. */
+export function filterTextOf(operator: OperatorInfo): string {
+  const { operatorId, kind, reason, state, step, error } = operator
+  const title = titleOf(operator)
+  const verb = title.split(' ')[0]!
+  const forms = VERB_FORMS[verb] ?? `${verb}s ${verb}ed`
+  const shownStep = state === 'done' ? '' : step
+  const shown = [title, splitKeyOf(operator), reason, state, shownStep, error?.detail, error?.code, `#${operatorId}`]
+  return [...shown, kind, forms].join('\n')
+}
+
 /** The reason of an operator that an administrator has started. */
 const BY_COMMAND = 'by command'
 /** The reasons of changes that go on during a pause. They are no matter of balance. */

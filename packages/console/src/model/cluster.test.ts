@@ -2,7 +2,7 @@ import type { Heat, Whoami } from '@cordillera/api'
 import { expect, it } from 'vitest'
 import { manyRanges, overviewOf } from '../testing/overviews.js'
 import { clusterOf, splitAdvice, total } from './cluster.js'
-import { gridOf, hottestRows } from './heat-grid.js'
+import { gridOf, hottestSpans } from './heat-grid.js'
 import { LOCKS_KEYSPACE } from './key-tree.js'
 import { selectRanges } from './range-list.js'
 import { grantedPrefixes, mayWrite } from './rights.js'
@@ -94,14 +94,15 @@ it('zooms the heatmap by keys and times, and keeps gaps apart from idle times', 
     rows: ['a', 'm', 't'],
     readsPerSec,
     writesPerSec,
+    continuedRows: [[], [], []],
     silent: [],
     restarted: [],
   }
   expect(gridOf(heat, 'reads', { fromMs: 10, toMs: 20, start: 'n', end: 't' })).toMatchObject({
-    columns: [null, [8]],
+    columns: [null, [{ rate: 8 }]],
     peak: 8,
   })
-  expect(hottestRows(gridOf(heat, 'all'), 'peak')).toMatchObject([
+  expect(hottestSpans(gridOf(heat, 'all'), 'peak', 8)).toMatchObject([
     { span: { start: 'm' }, peak: 9, peakAtMs: 20, mean: 6 },
     { peak: 3 },
   ])

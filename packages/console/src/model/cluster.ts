@@ -107,8 +107,9 @@ export function nodeStatus(node: OverviewNode, { atMs, nodes }: Cluster): { labe
   return { label: 'Live', tone: 'good' }
 }
 
-export function healthTone({ cluster }: Cluster): Exclude<Tone, 'neutral'> {
-  if (cluster.healthy) return 'good'
+/** An election is no finding in its first seconds, but its range does not serve either. */
+export function healthTone({ cluster, ranges }: Cluster): Tone {
+  if (cluster.healthy) return ranges.some(({ leader }) => leader === null) ? 'neutral' : 'good'
   return cluster.findings.some(({ severity }) => severity === 'critical') ? 'critical' : 'warning'
 }
 

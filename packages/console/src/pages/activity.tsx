@@ -5,12 +5,12 @@ import type { ReactNode } from 'react'
 import { route, setParams } from '../data/browser.js'
 import { getJson } from '../data/http.js'
 import { useMe, useOperators } from '../data/queries.js'
-import { matches, pageOf, splitKeyOf, titleOf } from '../model/activity.js'
-import { showText } from '../model/bytes.js'
+import { filterTextOf, matches, pageOf } from '../model/activity.js'
 import type { Cluster, Tone } from '../model/cluster.js'
 import { capitalize, formatClock, formatDate, formatMs } from '../model/format.js'
+import { logRowOf } from '../model/log-rows.js'
 import { Age, Badge, Button, Card, Choice, Empty, Loaded, PageHead, Scroll } from '../parts/basics.js'
-import { CancelDialog, dialog } from '../parts/dialog.js'
+import { CancelButton } from '../parts/dialog.js'
 import { OPERATOR_TONES, OperatorIcon, OperatorTitle, reasonOf } from '../parts/operators.js'
 
 const LEVEL_TONES: Readonly<Record<string, Tone>> = { warn: 'warning', error: 'critical' }
@@ -80,24 +80,11 @@ function Paged<T>({ all, children }: { all: readonly T[]; children(rows: readonl
   )
 }
 
-function textOf(operator: OperatorInfo): string {
-  const { operatorId, state, error } = operator
-  return [
-    titleOf(operator),
-    splitKeyOf(operator),
-    reasonOf(operator),
-    state,
-    error?.detail,
-    error?.code,
-    `#${operatorId}`,
-  ].join('\n')
-}
-
 function Operators({ atMs, filter }: { atMs: number; filter: string }) {
   return (
     <Loaded query={useOperators()}>
       {(all) => {
-        const operators = all.filter((operator) => matches(textOf(operator), filter))
+        const operators = all.filter((operator) => matches(filterTextOf(operator), filter))
         const running = operators.filter(({ state }) => state === 'running')
         const finished = operators.filter(({ state }) => state !== 'running')
         return (
@@ -127,7 +114,6 @@ function Operators({ atMs, filter }: { atMs: number; filter: string }) {
 }
 
 function OperatorRows({ operators, atMs }: { operators: readonly OperatorInfo[]; atMs: number }) {
-  const { isAdmin } = useMe()
   return (
     <ul className="list operators">
       {operators.map((operator) => {
@@ -148,9 +134,7 @@ function OperatorRows({ operators, atMs }: { operators: readonly OperatorInfo[];
                 </p>
               )}
             </div>
-            {state === 'running' && isAdmin && (
-              <Button onClick={() => dialog.set(<CancelDialog operator={operator} />)}>Cancel</Button>
-            )}
+            <CancelButton operator={operator} />
             <Badge tone={OPERATOR_TONES[state]} label={capitalize(state)} />
             <time title={formatDate(startedMs)}>
               {formatClock(startedMs)}
@@ -170,16 +154,7 @@ function Log({ cluster, params }: { cluster: Cluster; params: URLSearchParams })
     queryKey: ['history', node],
     queryFn: async () => {
       const { events } = await getJson<NodeHistory>('/v1/admin/history', { node })
-      return events.map(({ time, level, event, ...fields }, index) => {
-        const details = Object.entries(fields).map(([name, value]) => `${name}=${JSON.stringify(value)}`)
-        return {
-          index,
-          ms: Date.parse(`${time}`),
-          level: `${level}`,
-          event: `${event}`,
-          details: showText(details.join(' ')),
-        }
-      })
+      return events.map(logRowOf)
     },
     refetchOnWindowFocus: false,
   })
@@ -199,7 +174,7 @@ function Log({ cluster, params }: { cluster: Cluster; params: URLSearchParams })
             </option>
           ))}
         </select>
-        <Button disabled={query.isFetching} onClick={() => query.refetch()}>
+        <Button onClick={() => query.refetch({ cancelRefetch: false })}>
           <RefreshCw className={query.isFetching ? 'spin' : ''} /> Reload
         </Button>
         {query.data && (
@@ -211,7 +186,7 @@ function Log({ cluster, params }: { cluster: Cluster; params: URLSearchParams })
       <div className="card">
         <Loaded query={query}>
           {(all) => {
-            const events = all.filter(({ level, event, details }) => matches(`${level} ${event} ${details}`, filter))
+            const events = all.filter(({ filterText }) => matches(filterText, filter))
             if (events.length === 0)
               return (
                 <Empty icon={ScrollText} title="No event matches">

@@ -11,7 +11,7 @@ import {
   type HeatMeasure,
   type HeatOrder,
   type HeatZoom,
-  hottestRows,
+  hottestSpans,
 } from '../model/heat-grid.js'
 import { heatColor, heatOf, scaleTop } from '../model/load-scale.js'
 import { indexOfKey, type Span, showBounds, spanLabel, spanParam, tryParseSpan } from '../model/spans.js'
@@ -163,7 +163,9 @@ function HeatmapCanvas({ cluster, grid, unit }: { cluster: Cluster; grid: HeatGr
     setPointed(undefined)
     setAnchor(undefined)
   }
-  const marker = (cell: Cell, span: Span) => {
+  const marker = (cell: Cell, row: Span) => {
+    const load = columns[cell.column]?.[cell.row]
+    const span = load?.span ?? row
     const [[from, to], [first, last]] = [extent('column', cell), extent('row', cell)]
     const [left, top, bottom] = [from * cellWidth, first * cellHeight, (last + 1) * cellHeight]
     return (
@@ -172,13 +174,13 @@ function HeatmapCanvas({ cluster, grid, unit }: { cluster: Cluster; grid: HeatGr
         <div className="tip" style={{ left: Math.max(0, Math.min(width - TIP_WIDTH, left)), top: bottom + 8 }}>
           <div className="row">
             <strong className="grow">
-              {formatRate(columns[cell.column]?.[cell.row])} {unit}/s
+              {formatRate(load?.rate)} {unit}/s
             </strong>
             <time className="muted">{formatClock(timesMs[cell.column])}</time>
           </div>
           <Bounds span={span} />
           <span className="muted">
-            {spanLabel(span)}, now in range {rangeAt(cluster, span)?.rangeId}
+            {spanLabel(span)}, now in range {rangeAt(cluster, row)?.rangeId}
           </span>
         </div>
       </>
@@ -250,7 +252,7 @@ function paint(context: CanvasRenderingContext2D, { rows, columns, peak }: HeatG
   const image = new ImageData(columns.length, rows.length)
   const [pixels, top] = [new Uint32Array(image.data.buffer), scaleTop(peak)]
   for (const [x, column] of columns.entries()) {
-    column?.forEach((rate, y) => {
+    column?.forEach(({ rate }, y) => {
       pixels[y * columns.length + x] = rate > 0 ? palette[Math.round(255 * heatOf(rate, top))]! : idle
     })
   }
@@ -264,7 +266,7 @@ function paint(context: CanvasRenderingContext2D, { rows, columns, peak }: HeatG
 function Hottest({ cluster, grid }: { cluster: Cluster; grid: HeatGrid }) {
   const { params } = route.use()
   const order = ORDERS.find((one) => one === params.get('order')) ?? 'recent'
-  const hottest = useMemo(() => hottestRows(grid, order).slice(0, HOTTEST_SHOWN), [grid, order])
+  const hottest = useMemo(() => hottestSpans(grid, order, HOTTEST_SHOWN), [grid, order])
   if (hottest.length === 0) return null
   return (
     <Card
@@ -285,7 +287,7 @@ function Hottest({ cluster, grid }: { cluster: Cluster; grid: HeatGrid }) {
           </thead>
           <tbody>
             {hottest.map(({ span, latest, peak, peakAtMs, mean }) => (
-              <tr key={span.start}>
+              <tr key={spanParam(span)}>
                 <td>
                   <div className="keys-cell">
                     <Badge tone="neutral" label={spanLabel(span)} /> <Bounds span={span} />

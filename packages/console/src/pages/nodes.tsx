@@ -62,7 +62,6 @@ function Machine({ cluster, node }: { cluster: Cluster; node: OverviewNode }) {
   const down = processes.filter(({ isSilent }) => isSilent).length
   const isPartlyDown = down > 0 && down < processes.length
   const status = isPartlyDown ? ({ label: 'Partly down', tone: 'warning' } as const) : nodeStatus(node, cluster)
-  const bytes = processes.reduce((sum, process) => sum + process.bytes, 0)
   return (
     <section className="card machine">
       <header className="row">
@@ -77,7 +76,7 @@ function Machine({ cluster, node }: { cluster: Cluster; node: OverviewNode }) {
       <dl className="stats">
         <Figures nodes={processes} />
       </dl>
-      <Facts node={{ ...node, bytes }} atMs={cluster.atMs} />
+      <Facts node={node} processes={processes} atMs={cluster.atMs} />
       {processes.length > 1 && (
         <ul className="list">
           {processes.map((process) => (
@@ -122,14 +121,20 @@ function Figures({ nodes }: { nodes: readonly OverviewNode[] }) {
   )
 }
 
-function Facts({ node, atMs }: { node: OverviewNode; atMs: number }) {
+function sizeOf(processes: readonly OverviewNode[]): string {
+  const bytes = processes.reduce((sum, process) => sum + (process.bytes ?? 0), 0)
+  if (!processes.some(({ isSizePartial }) => isSizePartial)) return formatBytes(bytes)
+  return bytes === 0 ? UNKNOWN : `${formatBytes(bytes)} or more`
+}
+
+function Facts({ node, processes, atMs }: { node: OverviewNode; processes: readonly OverviewNode[]; atMs: number }) {
   const { disk, memory, certificate, isSilent } = node
   const expiresInMs = certificate && certificate.expiresAtMs - atMs
   const facts = {
     Address: node.httpAddress === '' ? UNKNOWN : <ConsoleLink address={node.httpAddress} />,
     Locality: node.locality,
     Weight: node.weight === 1 ? '' : String(node.weight),
-    Data: formatBytes(isSilent ? null : node.bytes),
+    Data: sizeOf(processes),
     Disk:
       disk === null ? (
         UNKNOWN
@@ -268,7 +273,7 @@ export function NodePage({ cluster, id }: { cluster: Cluster; id: number }) {
         <dl className="stats">
           <Figures nodes={[node]} />
         </dl>
-        <Facts node={node} atMs={cluster.atMs} />
+        <Facts node={node} processes={[node]} atMs={cluster.atMs} />
       </div>
       {node.isSilent ? (
         <div className="card">

@@ -21,6 +21,7 @@ const NODES_SHOWN = 3
 /** Nodes take a sample of their traffic this often. */
 const TRAFFIC_POLL_MS = 2_000
 const TITLES = {
+  neutral: 'The cluster is electing leaders',
   good: 'The cluster is healthy',
   warning: 'The cluster needs attention',
   critical: 'The cluster needs help now',
@@ -29,9 +30,10 @@ const TITLES = {
 export function OverviewPage({ cluster }: { cluster: Cluster }) {
   const { ranges, members, atMs } = cluster
   const tone = healthTone(cluster)
-  const size = total(ranges, 'bytes')
   // The system range is so small that its size is often unknown.
-  const isSizePartial = size !== null && ranges.slice(1).some(({ bytes }) => bytes === null)
+  const userRanges = ranges.slice(1)
+  const isSizePartial = userRanges.some(({ bytes }) => bytes === null)
+  const size = isSizePartial && !total(userRanges, 'bytes') ? null : total(ranges, 'bytes')
   const findings = <Findings findings={cluster.cluster.findings} atMs={atMs} />
   const { lastBackupAt } = cluster.cluster
   // In the demo, findings come and go while people watch the map, so they must not push it down.
@@ -49,7 +51,7 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
           {members.filter(({ isSilent }) => !isSilent).length}
         </Stat>
         <Stat label="Ranges">{formatCount(ranges.length)}</Stat>
-        <Stat label="Data" note={isSizePartial ? 'or more' : undefined}>
+        <Stat label="Data" note={isSizePartial && size !== null ? 'or more' : undefined}>
           {formatBytes(size)}
         </Stat>
         <Stat label="Reads" note="/s">

@@ -79,8 +79,14 @@ export function MergeDialog({ range, right }: { range: Range; right: Range }) {
   )
 }
 
-export function TransferDialog({ range }: { range: Range }) {
-  const followers = range.replicas.filter(({ role }) => role === 'follower').map(({ nodeId }) => nodeId)
+/** The cluster refuses to give work to a node that is draining or leaving. */
+const liveNodesOf = ({ members }: Cluster): number[] =>
+  members.filter(({ state, isSilent }) => state === 'live' && !isSilent).map(({ nodeId }) => nodeId)
+
+export function TransferDialog({ range, cluster }: { range: Range; cluster: Cluster }) {
+  const followers = liveNodesOf(cluster).filter((id) =>
+    range.replicas.some(({ nodeId, role }) => nodeId === id && role === 'follower'),
+  )
   const [node, setNode] = useState(followers[0])
   return (
     <ActionDialog
@@ -91,16 +97,20 @@ export function TransferDialog({ range }: { range: Range }) {
       isReady={node !== undefined}
       run={() => sendJson('POST', pathOf(range, 'transfer-leader'), { node })}
     >
-      <NodeField label="New leader" ids={followers} value={node} onChange={setNode} none="No follower reports" />
+      <NodeField
+        label="New leader"
+        ids={followers}
+        value={node}
+        onChange={setNode}
+        none="No follower is on a live node"
+      />
     </ActionDialog>
   )
 }
 
 export function MoveDialog({ range, cluster }: { range: Range; cluster: Cluster }) {
   const holders = range.replicas.map(({ nodeId }) => nodeId)
-  const targets = cluster.members
-    .filter(({ nodeId, state, isSilent }) => state === 'live' && !isSilent && !holders.includes(nodeId))
-    .map(({ nodeId }) => nodeId)
+  const targets = liveNodesOf(cluster).filter((id) => !holders.includes(id))
   const [remove, setRemove] = useState(range.replicas.find(({ role }) => role === 'silent')?.nodeId ?? holders[0])
   const [add, setAdd] = useState(targets[0])
   return (

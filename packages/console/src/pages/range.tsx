@@ -21,7 +21,7 @@ import {
   Stat,
 } from '../parts/basics.js'
 import { Bounds, Findings, IdLink } from '../parts/cluster-parts.js'
-import { dialog } from '../parts/dialog.js'
+import { CancelButton, dialog } from '../parts/dialog.js'
 import { OperatorList, UndoNotice } from '../parts/operators.js'
 import { MergeDialog, MoveDialog, SplitDialog, TransferDialog } from './range-actions.js'
 
@@ -122,7 +122,7 @@ function Actions({ cluster, range }: { cluster: Cluster; range: Range }) {
       )}
       {me.isAdmin && (
         <>
-          <Button icon={Crown} onClick={() => dialog.set(<TransferDialog range={range} />)}>
+          <Button icon={Crown} onClick={() => dialog.set(<TransferDialog range={range} cluster={cluster} />)}>
             Transfer lead
           </Button>
           <Button icon={ArrowRightLeft} onClick={() => dialog.set(<MoveDialog range={range} cluster={cluster} />)}>
@@ -230,7 +230,10 @@ function History({ id, atMs }: { id: number; atMs: number }) {
       <Loaded query={useOperators()}>
         {(all) => {
           const operators = all.filter(({ rangeId, goal }) => rangeId === id || goal?.right === id).slice(0, 7)
-          if (operators.length > 0) return <OperatorList operators={operators} atMs={atMs} />
+          if (operators.length > 0)
+            return (
+              <OperatorList operators={operators} atMs={atMs} actionOf={(one) => <CancelButton operator={one} />} />
+            )
           return (
             <Empty icon={Activity} title="No recent changes">
               The splits, merges and moves of this range appear here.

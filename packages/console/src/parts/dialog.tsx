@@ -3,7 +3,7 @@ import { useMutation, useQuery } from '@tanstack/react-query'
 import { LoaderCircle } from 'lucide-react'
 import { type MouseEvent, type ReactNode, useLayoutEffect, useRef } from 'react'
 import { getJson, sendJson } from '../data/http.js'
-import { queryClient } from '../data/queries.js'
+import { queryClient, useMe } from '../data/queries.js'
 import { createStore } from '../data/store.js'
 import { capitalize, shorten } from '../model/format.js'
 import { Badge, Button, Command, Failure, Notice } from './basics.js'
@@ -105,7 +105,7 @@ export function ActionDialog({
           )}
           <Command text={`cordillera ${command}`} />
         </div>
-        <div className="progress stack" aria-live="polite">
+        <div className="progress stack" aria-live="polite" onClickCapture={ignoreRepeatedClick}>
           {data &&
             ('outcome' in data ? <Notice tone="good">{data.outcome}</Notice> : <Progress started={data.operator} />)}
         </div>
@@ -125,7 +125,8 @@ export function ActionDialog({
   )
 }
 
-function ignoreRepeatedClick(event: MouseEvent): void {
+/** For a place where the first click of a double click may put another button under the pointer. */
+export function ignoreRepeatedClick(event: MouseEvent): void {
   if (event.detail < 2) return
   event.preventDefault()
   event.stopPropagation()
@@ -158,6 +159,7 @@ function Progress({ started }: { started: OperatorInfo }) {
             tone={operator.state === 'done' ? 'good' : OPERATOR_TONES[operator.state]}
             label={capitalize(operator.state)}
           />
+          <CancelButton operator={operator} />
         </li>
       </ul>
       {operator.rangeId !== null && (
@@ -168,7 +170,13 @@ function Progress({ started }: { started: OperatorInfo }) {
   )
 }
 
-export function CancelDialog({ operator }: { operator: OperatorInfo }) {
+/** Shows only to an administrator, while the operator runs and has not been cancelled. */
+export function CancelButton({ operator }: { operator: OperatorInfo }) {
+  if (!useMe().isAdmin || operator.state !== 'running' || operator.step.startsWith('cancelled')) return null
+  return <Button onClick={() => dialog.set(<CancelDialog operator={operator} />)}>Cancel</Button>
+}
+
+function CancelDialog({ operator }: { operator: OperatorInfo }) {
   return (
     <ActionDialog
       title={`Cancel operator ${operator.operatorId}`}

@@ -11,6 +11,7 @@ import {
   Server,
   Split,
 } from 'lucide-react'
+import type { ReactNode } from 'react'
 import { useOperators } from '../data/queries.js'
 import { lastUndoOf, splitKeyOf, titleOf } from '../model/activity.js'
 import type { Tone } from '../model/cluster.js'
@@ -78,21 +79,28 @@ export function UndoNotice({ rangeId, isShown }: { rangeId: number; isShown(comm
   )
 }
 
-export function OperatorList({ operators, atMs }: { operators: readonly OperatorInfo[]; atMs: number }) {
+export function OperatorList(props: {
+  operators: readonly OperatorInfo[]
+  atMs: number
+  actionOf?(operator: OperatorInfo): ReactNode
+}) {
+  const { operators, atMs, actionOf } = props
   return (
     <ul className="list">
       {operators.map((operator) => {
-        const { operatorId, state, error, startedAt } = operator
-        const detail = `${state === 'done' ? '' : `${capitalize(state)} · `}${error?.detail ?? reasonOf(operator)}`
+        const { operatorId, state, step, error, startedAt } = operator
+        const cause = error?.detail ?? (state === 'running' ? `${reasonOf(operator)} · ${step}` : reasonOf(operator))
+        const detail = `${state === 'done' ? '' : `${capitalize(state)} · `}${cause}`
         return (
           <li key={operatorId}>
             <OperatorIcon operator={operator} />
             <div className="grow">
               <OperatorTitle operator={operator} />
-              <p className="muted clip" title={detail}>
+              <p className={state === 'running' ? 'muted' : 'muted clip'} title={detail}>
                 {detail}
               </p>
             </div>
+            {actionOf?.(operator)}
             <time title={formatDate(Date.parse(startedAt))}>{formatAge(atMs - Date.parse(startedAt))} ago</time>
           </li>
         )

@@ -13,21 +13,30 @@ import {
   X,
   Zap,
 } from 'lucide-react'
-import { type ComponentProps, useEffect, useState } from 'react'
-import { send } from '../data/http.js'
+import { type ComponentProps, type FocusEvent, useEffect, useLayoutEffect, useRef, useState } from 'react'
+import { isDemo, send } from '../data/http.js'
 import { queryClient, usePoll } from '../data/queries.js'
 import { formatCount, plural } from '../model/format.js'
 import { Button, Failure, Notice } from '../parts/basics.js'
+import { ignoreRepeatedClick } from '../parts/dialog.js'
 
 const STATE_PATH = '/demo/state'
 const MUTATION_KEY = ['demo']
 /** The demo waits up to a minute for a new node to join. */
 const COMMAND_TIMEOUT_MS = 70_000
 
+/** While the nodes start one after the other, the first reports the absence of the rest as an outage. */
+export function useIsDemoStarting(): boolean {
+  const enabled = isDemo.use()
+  const { data, error } = usePoll<DemoState>(STATE_PATH, { enabled })
+  return enabled && error === undefined && (data?.isStarting ?? true)
+}
+
 /** The buttons and captions of `cordillera demo`. Only its supervisor has these routes. */
 export function DemoBar() {
   const { data: state } = usePoll<DemoState>(STATE_PATH)
   const { post, pendingPaths, error } = useCommands()
+  const focusProps = useLastingFocus()
   const isWaiting = state?.tour.state === 'waiting'
   useEffect(() => {
     if (isWaiting) post('tour/start')
@@ -46,7 +55,7 @@ export function DemoBar() {
   })
   return (
     <>
-      <section className="demo" aria-label="Demo">
+      <section className="demo" aria-label="Demo" onClickCapture={ignoreRepeatedClick} {...focusProps}>
         <div className="grow" aria-live="polite">
           <div className="steps">
             <span>
@@ -147,11 +156,31 @@ function useCommands() {
   return { post, pendingPaths, error }
 }
 
-/** Shows a spinner and takes no click while its command runs. */
+/**
+ * Returns props for a region whose buttons come and go. If the focused button is removed or
+ * disabled, the region takes the focus, so that the keyboard keeps its place.
+ */
+function useLastingFocus() {
+  const ref = useRef<HTMLElement>(null)
+  const focused = useRef<Element>(undefined)
+  useLayoutEffect(() => {
+    const element = focused.current
+    if (element && (!element.isConnected || element.matches(':disabled'))) ref.current?.focus({ preventScroll: true })
+  })
+  const onFocus = ({ target }: FocusEvent): void => {
+    focused.current = target
+  }
+  const onBlur = (): void => {
+    focused.current = undefined
+  }
+  return { ref, tabIndex: -1, onFocus, onBlur }
+}
+
+/** Shows a spinner and takes no click while its command runs, but keeps the focus. */
 function CommandButton(props: ComponentProps<typeof Button> & { icon: LucideIcon; isBusy: boolean }) {
-  const { icon: Icon, isBusy, disabled, children, ...rest } = props
+  const { icon: Icon, isBusy, onClick, children, ...rest } = props
   return (
-    <Button disabled={isBusy || disabled} {...rest}>
+    <Button aria-disabled={isBusy} onClick={isBusy ? undefined : onClick} {...rest}>
       {isBusy ? <LoaderCircle className="spin" /> : <Icon />}
       {children}
     </Button>

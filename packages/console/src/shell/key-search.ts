@@ -123,6 +123,7 @@ export function useKeyResults(text: string, ranges: readonly Range[]) {
   const isMissing = isEnabled && matches.length === 0 && failure === undefined
   return {
     results: [...matches.map(keyResultOf), ...located.flatMap((candidate) => rangeResultsOf(candidate, ranges))],
+    hasMatches: matches.length > 0,
     isSearching,
     status: isSearching ? `Searching ${searched}…` : isMissing ? `No key in ${searched} begins with this text.` : '',
     error: failure,

@@ -12,7 +12,7 @@ import { menuPagesOf } from './menu-pages.js'
 const OF_A_KIND_MAX = 3
 
 function placesOf(text: string, me: Whoami, cluster: Cluster | undefined): Result[] {
-  const { ranges = [], members = [] } = cluster ?? {}
+  const { ranges = [], nodes = [] } = cluster ?? {}
   const words = text.trim().toLowerCase()
   const results: Result[] = menuPagesOf(me)
     .filter(({ label }) => label.toLowerCase().startsWith(words))
@@ -26,9 +26,18 @@ function placesOf(text: string, me: Whoami, cluster: Cluster | undefined): Resul
   const found = ranges.filter(({ rangeId }) => matches('range', rangeId)).sort((a, b) => a.rangeId - b.rangeId)
   for (const { rangeId, group } of found.slice(0, OF_A_KIND_MAX))
     results.push({ icon: Layers, label: `Range ${rangeId}`, note: group, href: `#/ranges/${rangeId}` })
-  for (const { nodeId, httpAddress } of members.filter(({ nodeId }) => matches('node', nodeId)).slice(0, OF_A_KIND_MAX))
+  for (const { nodeId, httpAddress } of nodes.filter(({ nodeId }) => matches('node', nodeId)).slice(0, OF_A_KIND_MAX))
     results.push({ icon: Server, label: `Node ${nodeId}`, note: httpAddress, href: `#/nodes/${nodeId}` })
   return results
+}
+
+/** Reads a text such as "range 7", and says whether the cluster has that range or node. */
+function tryNamedPlace(text: string, cluster: Cluster | undefined): { name: string; exists: boolean } | undefined {
+  const [, kind, digits] = /^(range|node)\s*(\d+)$/.exec(text.trim().toLowerCase()) ?? []
+  if (kind === undefined || cluster === undefined) return undefined
+  const ids =
+    kind === 'range' ? cluster.ranges.map(({ rangeId }) => rangeId) : cluster.nodes.map(({ nodeId }) => nodeId)
+  return { name: `${kind} ${digits}`, exists: ids.includes(Number(digits)) }
 }
 
 function onChosen(): void {
@@ -43,7 +52,10 @@ export function SearchDialog({ cluster }: { cluster: Cluster | undefined }) {
   const [isEntered, setEntered] = useState(false)
   const places = placesOf(text, useMe(), cluster)
   const keys = useKeyResults(text, cluster?.ranges ?? [])
-  const results = [...places, ...keys.results]
+  const named = tryNamedPlace(text, cluster)
+  // "range 999" means a key only if there is one. Its range would pass for the one that was asked for.
+  const isPlaceOnly = named !== undefined && !keys.hasMatches
+  const results = isPlaceOnly ? places : [...places, ...keys.results]
   // Enter waits for the keys, because they will come before the ranges that hold them.
   const isWaiting = keys.isSearching && active >= places.length
   const href = results[active]?.href
@@ -106,7 +118,8 @@ export function SearchDialog({ cluster }: { cluster: Cluster | undefined }) {
         ))}
       </div>
       <p className="muted" role="status">
-        {keys.status}
+        {named?.exists === false && `There is no ${named.name}. `}
+        {!isPlaceOnly && keys.status}
       </p>
       {keys.error && <Failure error={keys.error} tone="warning" />}
     </Modal>

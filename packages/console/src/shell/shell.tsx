@@ -19,7 +19,7 @@ import { Age, Brand, Button, Empty, Failure, Loaded, Notice, PageHead } from '..
 import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
 import { closeDialog, dialog } from '../parts/dialog.js'
 import { UnfinishedNotices } from '../parts/unfinished.js'
-import { DemoBar } from './demo-bar.js'
+import { DemoBar, useIsDemoStarting } from './demo-bar.js'
 import { askToLogOut } from './log-out.js'
 import { MENU_PAGES, menuPagesOf } from './menu-pages.js'
 import { SearchDialog } from './search.js'
@@ -32,7 +32,10 @@ const PAGES_WITH_FINDINGS = ['', 'rebalance']
 
 export function Shell() {
   const { isViewer } = useMe()
-  const { data: cluster, error, receivedAtMs } = useOverview()
+  const isStarting = useIsDemoStarting()
+  const overview = useOverview(!isStarting)
+  const { receivedAtMs } = overview
+  const [cluster, error] = isStarting ? [] : [overview.data, overview.error]
   const asked = route.use()
   const { page, id } = isViewer ? asked : { page: 'keys', id: undefined }
   const main = useRef<HTMLElement>(null)
@@ -75,7 +78,7 @@ export function Shell() {
         )}
         <div className={cluster && error ? 'stack stale' : 'stack'}>
           <ErrorBoundary key={place}>
-            {page === 'keys' ? (
+            {page === 'keys' && !isStarting ? (
               <KeysPage />
             ) : cluster ? (
               <Page cluster={cluster} page={page} id={id} />

@@ -66,6 +66,20 @@ describe('read-only commands', () => {
     expect((await node.run(['node', 'ls'])).out).toMatch(/ 13 +0( +-){5}\n/)
   })
 
+  it('node ls shows no size for a machine with a process that does not answer', async () => {
+    const figures = { replicas: 1, leaders: 0, readsPerSec: 0, writesPerSec: 0, fsyncP50Ms: 0, fsyncP99Ms: 0 }
+    const first = { ...figures, nodeId: 1, state: 'live', bytes: 0 }
+    node.answer = json({ nodes: [first, { ...first, nodeId: 2, machine: 1, state: 'down' }] })
+    expect((await node.run(['node', 'ls'])).out).toMatch(/ 2 +0 +-( +0){4} +1\/2\n/)
+  })
+
+  it('range ls and range show print no size that nobody has reported', async () => {
+    const range = { rangeId: 2, label: 'k', keyspace: 'k', start: '', end: null, epoch: {}, term: 7, replicas: [] }
+    node.answer = json({ ranges: [{ ...range, leader: null, bytes: 0 }] })
+    expect((await node.run(['range', 'ls'])).out).toMatch(/ 7 +- /)
+    expect((await node.run(['range', 'show', '2'])).out).toMatch(/\nbytes +-\n/)
+  })
+
   it('node ls says since when a node has been down', async () => {
     node.answer = json({ nodes: [{ nodeId: 1, state: 'down', silentSince: '2026-01-02T03:04:05.000Z' }] })
     expect((await node.run(['node', 'ls'])).out).toContain('\n\nNode 1 has been down since 2026-01-02T03:04:05.000Z.\n')

@@ -18,6 +18,14 @@ test('samples of several nodes add up in shared rows, and a time without samples
   })
 })
 
+test('the rows of a merged range are marked as one, and add up to its rate however many they are', () => {
+  const keys = Array.from({ length: 301 }, (_, i) => String(i).padStart(3, '0'))
+  const report = { keys, samples: [sample(0, 0, 1, 0, 5, 1, 2, 0, 5), sample(10_000, 0, 300, 0, 13)] }
+  const { writesPerSec, continuedRows } = joinHeat([report], { starts: [], lastMs: 10_000, silent: [] })
+  expect(continuedRows).toEqual([[], Array.from({ length: 299 }, (_, i) => i + 2)])
+  expect(writesPerSec[1]!.reduce((sum, rate) => sum + rate)).toBeCloseTo(13, 1)
+})
+
 const descriptorOf = (rangeId: number, start: string, end: string | null, version = 1) => ({
   rangeId,
   start,

@@ -26,20 +26,22 @@ export interface HeatReport {
  * Joins the samples of all nodes into a grid whose last column is at `lastMs`. Rows are keys and
  * not ranges, so a hot spot keeps its place through splits. `starts` adds rows for idle ranges.
  * A range's rate is divided evenly among its rows, so each column adds up to the measured load.
+ * `continuedRows` says which rows belong together, since only their sum was measured.
  */
 export function joinHeat(
   reports: readonly HeatReport[],
   { starts, lastMs, silent }: { starts: readonly Key[]; lastMs: number; silent: readonly NodeId[] },
 ): Omit<Heat, 'restarted'> {
   const rows = chooseRows([...starts, ...reports.flatMap(({ keys }) => keys)])
-  const columns = new Map<number, { reads: number[]; writes: number[] }>()
+  const columns = new Map<number, { reads: number[]; writes: number[]; continued: Set<number> }>()
   for (const { keys, samples } of reports) {
     const firstRows = keys.map((key) => countWhile(rows, (row) => row <= key) - 1)
     const endRows = keys.map((key) => countWhile(rows, (row) => row < key))
     for (const { timeMs, cells } of samples) {
       if (timeMs > lastMs || timeMs <= lastMs - HEAT_COLUMNS_MAX * HEAT_STEP_MS) continue
-      if (!columns.has(timeMs)) columns.set(timeMs, { reads: rows.map(() => 0), writes: rows.map(() => 0) })
-      const { reads, writes } = columns.get(timeMs)!
+      const { reads, writes, continued } = columns.getOrInsertComputed(timeMs, () => {
+        return { reads: rows.map(() => 0), writes: rows.map(() => 0), continued: new Set() }
+      })
       // The copy aligns the bytes.
       const values = new Float32Array(new Uint8Array(cells).buffer, 0, cells.length >> 2)
       for (let at = 0; at + 3 < values.length; at += 4) {
@@ -49,6 +51,7 @@ export function joinHeat(
         for (let row = first; row < end; row++) {
           reads[row]! += values[at + 2]! / (end - first)
           writes[row]! += values[at + 3]! / (end - first)
+          if (row > first) continued.add(row)
         }
       }
     }
@@ -59,8 +62,9 @@ export function joinHeat(
     stepMs: HEAT_STEP_MS,
     timesMs,
     rows,
-    readsPerSec: timesMs.map((timeMs) => columns.get(timeMs)?.reads.map(roughly) ?? null),
-    writesPerSec: timesMs.map((timeMs) => columns.get(timeMs)?.writes.map(roughly) ?? null),
+    readsPerSec: timesMs.map((timeMs) => columns.get(timeMs)?.reads.map(roughShare) ?? null),
+    writesPerSec: timesMs.map((timeMs) => columns.get(timeMs)?.writes.map(roughShare) ?? null),
+    continuedRows: timesMs.map((timeMs) => [...(columns.get(timeMs)?.continued ?? [])].sort((a, b) => a - b)),
     silent,
   }
 }
@@ -69,6 +73,13 @@ function chooseRows(bounds: readonly Key[]): Key[] {
   const keys = [...new Set(['', ...bounds])].filter((key) => key !== NO_END).sort()
   if (keys.length <= ROWS_MAX) return keys
   return Array.from({ length: ROWS_MAX }, (_, row) => keys[Math.floor((row * keys.length) / ROWS_MAX)]!)
+}
+
+/** Keeps three digits even of a small share, because hundreds of them may add up to one rate. */
+function roughShare(value: number): number {
+  if (value === 0 || value >= 10) return roughly(value)
+  const scale = 10 ** (2 - Math.floor(Math.log10(value)))
+  return Math.round(value * scale) / scale
 }
 
 export function stepOf(wallMs: number, stepMs: number): number {

@@ -174,7 +174,8 @@ export class ActivePlacementDriver {
     const actions: OperatorActions = {
       perform: (task, ms) => {
         this.#pacer.wake()
-        return isNodeTask(task) ? this.#nodeRunner.perform(task, ms) : performRangeTask(deps, this.#pins, task, ms)
+        if (isNodeTask(task)) return this.#nodeRunner.perform(task, ms)
+        return performRangeTask(deps, this.#pins, task, ms).catch((error) => this.#blameSilentNode(task, error))
       },
       abandon: (task) => (isNodeTask(task) ? this.#nodeRunner.abandon(task) : abandonRangeTask(operations, task)),
     }
@@ -292,6 +293,15 @@ export class ActivePlacementDriver {
       logger.info('operator-needs-unhealthy-node', { operatorId, nodeId: task.nodeId })
       this.operators.cancel(operatorId, `node ${task.nodeId} has become unhealthy`).catch(ignoreCoded)
     }
+  }
+
+  /** The error of an attempt becomes the operator's step, which should say what it waits for. */
+  #blameSilentNode(task: OperatorTask, error: unknown): never {
+    const silent = this.#nodesNeededBy(task).find((nodeId) => nodeId !== undefined && !this.#deps.rpc.canReach(nodeId))
+    if (silent === undefined || !hasCode(error, 'UNAVAILABLE')) throw error
+    const detail = `waiting for node ${silent}, which does not answer`
+    const { details } = error as CordilleraError
+    throw new CordilleraError('UNAVAILABLE', { detail, cause: error, ...(details && { details }) })
   }
 
   #nodesNeededBy(task: OperatorTask): readonly (NodeId | undefined)[] {

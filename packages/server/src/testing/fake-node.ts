@@ -97,7 +97,7 @@ export class FakeNode implements ServedNode {
     traffic: async () => ({ stepMs: 2_000, samples: [] }),
     heat: async () => {
       const columns = { timesMs: [10_000, 20_000], readsPerSec: [[1], null], writesPerSec: [[2], null] }
-      return { stepMs: 10_000, rows: [''], silent: [], restarted: [], ...columns }
+      return { stepMs: 10_000, rows: [''], continuedRows: [[], []], silent: [], restarted: [], ...columns }
     },
   }
   readonly operations = { spans: { compactStep: async () => null } }

@@ -113,7 +113,10 @@ describe('an operator that waits for a node that is down', () => {
       await cluster.clock.run(10_000)
       const request = kind === 'change-replicas' ? { kind, rangeId, add: nodeId } : { kind, rangeId, nodeId }
       const stuck = await settle(survivor.startOperator(request))
-      expect(await settle(outcomeOf(survivor.awaitOperator(stuck.operatorId, 10_000)))).toBe('running')
+      expect(await settle(survivor.awaitOperator(stuck.operatorId, 10_000))).toMatchObject({
+        state: 'running',
+        step: `waiting for node ${nodeId}, which does not answer`,
+      })
       const drain = await settle(survivor.startOperator({ kind: 'drain', nodeId: leader! }))
       const ends = [stuck, drain].map(({ operatorId }) => outcomeOf(survivor.awaitOperator(operatorId, 60_000)))
       expect(await cluster.settle(Promise.all(ends), 61_000)).toEqual(['cancelled', 'done'])

@@ -56,6 +56,22 @@ test('without a majority, the overview names the dead nodes and the next step', 
   expect((await world.settle(node.health.heat(), 3_000)).silent).toHaveLength(2)
 })
 
+test('a survivor whose ranges have lost their leaders has an unknown size, which a list measures', async () => {
+  const { world, node, command, overview } = await ready()
+  const others = world.machines.filter((machine) => machine.node !== node)
+  const ownOf = <Node extends { nodeId: number }>(nodes: readonly Node[]) =>
+    nodes.find(({ nodeId }) => nodeId === node.identity.nodeId)!
+  await world.settle(node.placement.setSettings({ placementEnabled: false }), 5_000)
+  await world.settle(put(node, `${PREFIX}a`, 'v'.repeat(1_000), world.clock.now() + 5_000, {}), 5_000)
+  await command({ kind: 'transfer-leader', rangeId: 2, nodeId: others[0]!.node!.identity.nodeId })
+  await world.clock.run(3_000)
+  expect(ownOf((await overview()).nodes)).toMatchObject({ bytes: expect.any(Number), isSizePartial: false })
+  for (const machine of others) machine.crash('power-lost')
+  await world.clock.run(10_000)
+  expect((await overview()).nodes.map(({ bytes }) => bytes)).toEqual([null, null, null])
+  expect(ownOf(await world.settle(node.health.nodes(), 10_000)).bytes).toBeGreaterThanOrEqual(1_000)
+})
+
 test('the heat of a range stays with its keys after a split', async () => {
   const { world, node, command } = await ready()
   const write = async (key: string): Promise<void> => {

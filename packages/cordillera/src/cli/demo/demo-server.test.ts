@@ -77,7 +77,9 @@ test('while the demo starts, reads are served and changes wait', async () => {
   for (const change of changes) change.then(onAnswer, onAnswer)
   for (const path of ['/v1/whoami', '/demo/state']) expect((await send('GET', path)).status).toBe(200)
   for (const action of [tour.start, node.halt, onAnswer]) expect(action).not.toHaveBeenCalled()
+  expect((await send('GET', '/demo/state')).body).toContain('"isStarting":true')
   server.allowChanges()
+  expect((await send('GET', '/demo/state')).body).toContain('"isStarting":false')
   expect(await Promise.all(changes)).toMatchObject([
     { status: 200 },
     { status: 200 },

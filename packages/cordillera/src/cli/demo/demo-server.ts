@@ -52,6 +52,7 @@ export class DemoServer {
   readonly #ready = new Deferred<void>()
   readonly #files = new ConsoleFileServer(loadConsole, silentLogger)
   readonly #loopback: LoopbackAcceptor<Socket> | undefined
+  #isStarting = true
   #adding: Promise<unknown> | undefined
 
   constructor(deps: DemoServerDeps) {
@@ -82,6 +83,7 @@ export class DemoServer {
    * restores the settings of an interrupted tour, which would undo an earlier change.
    */
   allowChanges(): void {
+    this.#isStarting = false
     this.#ready.resolve()
   }
 
@@ -168,6 +170,7 @@ export class DemoServer {
         return { nodeId, httpAddress: http, pid, state: isReady ? 'running' : isRunning ? 'starting' : 'down' }
       }),
       nodesMax: NODES_MAX,
+      isStarting: this.#isStarting,
       isAddingNode: this.#adding !== undefined,
       tour: tour.state,
       load: load.state,

@@ -48,13 +48,15 @@ function formatNodes(nodes: readonly NodeInfo[], showsProcesses: boolean): strin
 /** The API has 0 for these figures of a node that does not answer. */
 const UNKNOWN = { bytes: null, readsPerSec: null, writesPerSec: null, fsyncP50Ms: null, fsyncP99Ms: null }
 
-const withUnknowns = (node: NodeInfo) => (node.state === 'down' ? { ...node, ...UNKNOWN } : node)
+const withUnknowns = (node: ShownNode) => (node.state === 'down' ? { ...node, ...UNKNOWN } : node)
 
-function rowOf(node: NodeInfo): Cell[] {
+type ShownNode = Omit<NodeInfo, 'bytes'> & { readonly bytes: number | null }
+
+function rowOf(node: ShownNode): Cell[] {
   return Object.values(NODE_COLUMNS).map((name) => withUnknowns(node)[name] ?? null)
 }
 
-/** Adds up the processes of a machine, and shows the slowest of their syncs. */
+/** Adds up the processes of a machine, and shows the slowest of their syncs. Its size needs all. */
 function machineRow(first: NodeInfo, nodes: readonly NodeInfo[]): Cell[] {
   const all = [first, ...nodes.filter(({ machine, state }) => machine === first.nodeId && state !== 'decommissioned')]
   const up = all.filter(({ state }) => state !== 'down')
@@ -63,7 +65,8 @@ function machineRow(first: NodeInfo, nodes: readonly NodeInfo[]): Cell[] {
     total[name] = Number(all.reduce((sum, node) => sum + node[name], 0).toFixed(2))
   }
   for (const name of ['fsyncP50Ms', 'fsyncP99Ms'] as const) total[name] = Math.max(...all.map((node) => node[name]))
-  return [...rowOf(total), first.state === 'decommissioned' ? null : `${up.length}/${all.length}`]
+  const bytes = up.length < all.length ? null : total.bytes
+  return [...rowOf({ ...total, bytes }), first.state === 'decommissioned' ? null : `${up.length}/${all.length}`]
 }
 
 export function nodeShow(context: CommandContext): Promise<void> {

@@ -41,11 +41,18 @@ const RANGE_HEADINGS = 'RANGE KEYSPACE START END EPOCH LEADER TERM SIZE READS/S 
 
 function rangeCells(range: RangeInfo): Cell[] {
   const { rangeId, label, start, leader, term } = range
-  const { bytes, readsPerSec, writesPerSec, replicas } = range
+  const { readsPerSec, writesPerSec, replicas } = range
+  const bytes = knownBytesOf(range)
+  const size = bytes === null ? null : mebibytes(bytes)
   const nodes = replicas.map((replica) => replica.nodeId).join(' ')
   const lags = replicas.map((replica) => replica.lag ?? '?').join(' ')
   const span = [label, showBound(range, start), endOf(range)]
-  return [rangeId, ...span, epochOf(range), leader, term, mebibytes(bytes), readsPerSec, writesPerSec, nodes, lags]
+  return [rangeId, ...span, epochOf(range), leader, term, size, readsPerSec, writesPerSec, nodes, lags]
+}
+
+/** The API has 0 for a size that no replica has reported, which needs a range without a leader. */
+function knownBytesOf({ bytes, leader }: RangeInfo): number | null {
+  return bytes === 0 && leader === null ? null : bytes
 }
 
 /** Names the keyspace of the bound, unless the range holds no other. */
@@ -72,7 +79,12 @@ export function rangeShow(context: CommandContext): Promise<void> {
 function formatRange(range: RangeInfo): string {
   const { rangeId, label, hashed, replicas, endKey, endKeyspace, endHashed, encoding, ...fields } = range
   const bounds = { keyspace: label, start: showBound(range, range.start), end: endOf(range) }
-  const summary = formatFields(['RANGE', rangeId], { ...fields, ...bounds, epoch: epochOf(range) })
+  const summary = formatFields(['RANGE', rangeId], {
+    ...fields,
+    ...bounds,
+    epoch: epochOf(range),
+    bytes: knownBytesOf(range),
+  })
   const rows = replicas.map(({ replicaId, nodeId, type, commitIndex, appliedIndex, lag }): Cell[] => {
     return [replicaId, nodeId, nodeId === range.leader ? `${type}, leader` : type, commitIndex, appliedIndex, lag]
   })
