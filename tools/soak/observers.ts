@@ -149,6 +149,7 @@ export class ConsoleObserver {
     await page.goto(node.url)
     await page.getByLabel('Token').fill(token!)
     await page.getByRole('button', { name: 'Log in' }).click()
+    await page.getByRole('navigation', { name: 'Pages' }).waitFor()
     this.#page = page
   }
 
