@@ -10,7 +10,7 @@ import {
 export interface MemoryOptions {
   /**
    * Memory for all caches and write buffers together, from 16 to 16,384. Without it, they take 16.
-   * On a machine with 1.5 GiB or more, such databases also share up to 64 MiB for scanned rows.
+   * On a machine with 1.5 GiB or more, such databases also share up to 64 MiB for the row cache.
    */
   readonly memoryMiB?: number | undefined
   /**

@@ -135,6 +135,55 @@ describe('an object that is used while the database opens', () => {
   })
 })
 
+describe.each(['opening', 'open'])('options that change after the call, while the database is %s,', (status) => {
+  async function database(): Promise<Any> {
+    const db = open(':memory:')
+    onTestFinished(() => db.close())
+    if (status === 'open') await db.open()
+    return db
+  }
+
+  it.each<[string, (db: Any, options: object) => Promise<unknown>]>([
+    ['put', (db, options) => db.put('k', '1', options)],
+    ['a sublevel', (db, options) => db.sublevel('s').put('k', '1', options)],
+    ['a batch', (db, options) => db.batch([{ type: 'put', key: 'k', value: '1' }], options)],
+    ['an operation', (db, options) => db.batch([Object.assign(options, { type: 'put', key: 'k', value: '1' })])],
+    ['add', (db, options) => db.add('k', 1, options)],
+    ['update', (db, options) => db.update('k', () => '1', options)],
+  ])('keep their expiry in %s', async (_, write) => {
+    const db = await database()
+    const options: Any = { ttl: 3_600_000 }
+    const writing = write(db, options)
+    delete options.ttl
+    await writing
+    expect(await db.entries().all()).toMatchObject([{ expiresAt: expect.any(Number) }])
+  })
+
+  it.each<[string, (db: Any, options: object) => Promise<unknown>]>([
+    ['put', (db, options) => db.put('k', '1', options)],
+    ['del', (db, options) => db.del('k', options)],
+    ['touch', (db, options) => db.touch('k', 3_600_000, options)],
+  ])('keep their condition in %s', async (_, write) => {
+    const db = await database()
+    const earlier = db.put('k', '5')
+    const options: Any = { ifVersion: 1 }
+    const writing = write(db, options)
+    delete options.ifVersion
+    await expect(writing).rejects.toMatchObject({ code: 'VERSION_MISMATCH' })
+    await earlier
+  })
+
+  it('keep the encoding of a read, and the isolation of a transaction', async () => {
+    const db = await database()
+    const options: Any = { valueEncoding: 'json' }
+    const isolation: Any = { isolation: 'snapshot' }
+    const calls = [db.get('k', options), db.getMany(['k'], options), db.transaction(() => 'ran', isolation)]
+    options.valueEncoding = 'unknown'
+    isolation.isolation = 'unknown'
+    expect(await Promise.all(calls)).toEqual([undefined, [undefined], 'ran'])
+  })
+})
+
 describe('bytes', () => {
   it('are refused once their buffer is detached', async () => {
     const db = await opened({ valueEncoding: 'view' })

@@ -6,7 +6,7 @@ import { checkCounterEncoding } from '../encodings/counter-encoding.js'
 import { copyIfDeferred } from '../encodings/own-bytes.js'
 import { type DatabaseHost, levelOf, storedKeyOf } from '../level/database-host.js'
 import { type Level, reported, SCOPE, startWrite } from '../level/guarded-level.js'
-import { checkOptions, OPTIONS } from '../options/call-options.js'
+import { captureOptions, checkOptions, OPTIONS } from '../options/call-options.js'
 import type { Idempotent } from '../options/idempotency.js'
 import { type AddOptions, parseWriteOptions, type TouchOptions } from '../options/write-options.js'
 import { rejectWithCallerStack } from '../store/caller-stack.js'
@@ -35,7 +35,7 @@ export function modify(
     }
   }
   return reported(db, () => {
-    options = checkOptions(`${method}()`, OPTIONS[method], options)
+    options = captureOptions(`${method}()`, OPTIONS[method], options)
     const step = stepOf()
     // A new sublevel defers its other calls, and this one must not overtake them.
     const level = levelOf(db, options.sublevel)

@@ -7,7 +7,7 @@ import { type DatabaseHost, levelOf, storedKeyOf } from '../level/database-host.
 import { reported, SCOPE, startWrite } from '../level/guarded-level.js'
 import { notOpen } from '../level/not-open.js'
 import { fencingOf } from '../locks/fencing.js'
-import { checkOptions, OPTIONS } from '../options/call-options.js'
+import { captureOptions, OPTIONS } from '../options/call-options.js'
 import { parseWriteOptions } from '../options/write-options.js'
 import { type DatabaseStore, getAt } from '../store/database-store.js'
 import type { TransactionProxyDeps } from '../transactions/lazy-transaction-proxy.js'
@@ -32,7 +32,7 @@ export class UpdateExecutor {
     const { db } = this.#host
     return reported(db, async () => {
       if (typeof change !== 'function') throw badRequest('the second argument of update() must be a function')
-      const options = { ...checkOptions('update()', OPTIONS.update, given) }
+      const options = captureOptions('update()', OPTIONS.update, given) ?? {}
       this.#check(options)
       const level = levelOf(db, options.sublevel)
       key = copyIfDeferred(level, key)
