@@ -4,9 +4,8 @@ import { LOCKS_KEYSPACE } from './key-tree.js'
 
 /** These functions only decide what the page offers. The server checks every request. */
 
-export const ETCD_KEYSPACE = 'cordillera.etcd'
 /** Only etcd clients may write these. */
-export const ETCD_KEYSPACES = [ETCD_KEYSPACE, 'cordillera.etcd-meta']
+export const ETCD_KEYSPACES = ['cordillera.etcd', 'cordillera.etcd-meta']
 
 export const prefixOf = ({ prefix, encoding }: Whoami['grants'][number]): Bytes =>
   encoding === undefined ? fromText(prefix) : fromBase64url(prefix)

@@ -5,7 +5,7 @@ import { useState } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { shellKey, shellWord, toBase64url } from '../model/bytes.js'
 import { capitalize, plural } from '../model/format.js'
-import { ETCD_KEYSPACE } from '../model/rights.js'
+import { ETCD_KEYSPACES } from '../model/rights.js'
 import { DEFAULT_KEYSPACE, isReservedName } from '../model/spans.js'
 import { Field, Loaded, Notice, Scroll } from '../parts/basics.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
@@ -77,7 +77,7 @@ function ScatterForm({ reopened }: { reopened?: ScatterDraft }) {
   const keyspace = useText(reopened?.keyspace ?? DEFAULT_KEYSPACE.name)
   const [syntax, setSyntax] = useState(reopened?.syntax ?? 'escaped')
   // The keys of etcd clients are a user's data too, and may need a scatter before an import.
-  const isReserved = isReservedName(keyspace.value) && keyspace.value !== ETCD_KEYSPACE
+  const isReserved = isReservedName(keyspace.value) && !ETCD_KEYSPACES.includes(keyspace.value)
   const keys = lines.value.split('\n').filter(Boolean)
   const isPrefix = keys.length === 0
   const parsed = (isPrefix ? [prefix.value] : keys).map((text) => tryReadKey(text, syntax))
