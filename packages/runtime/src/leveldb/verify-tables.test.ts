@@ -141,6 +141,25 @@ it('repairs a database with any sector of a table zeroed', async () => {
   }
 })
 
+it.each(['damaged', 'emptied before'])('repairs a database with a table whose only block is %s', async (state) => {
+  const large = await writeTable()
+  const engine = await ClassicLevelEngine.open(directory)
+  const batch = engine.batch()
+  batch.put('lost', noise(100, 0))
+  await batch.write()
+  await engine.close()
+  await (await ClassicLevelEngine.open(directory)).close()
+  const paths = (await readdir(directory)).map((name) => join(directory, name))
+  const small = paths.find((path) => path.endsWith('.ldb') && path !== large)!
+  const file = (await readFile(small)).fill(0xff, 20, 60)
+  if (state === 'emptied before') expect(repairTable(file)).toHaveLength(1)
+  await writeFile(small, file)
+  // LevelDB's own repair aborts the process at a table without rows.
+  const repaired = await ClassicLevelEngine.repair(directory, async () => {})
+  expect([repaired.get('lost'), repaired.get('key 199')]).toEqual([undefined, halfNoise(199)])
+  await repaired.close()
+})
+
 it('remembers which keys a damaged block had, and no others', async () => {
   const keyOf = (n: number): string => `d\x01${n < 100 ? '\x7f' : '\x80'}${String(n).padStart(3, '0')}`
   const first = await ClassicLevelEngine.open(directory)
