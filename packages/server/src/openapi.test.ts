@@ -117,7 +117,11 @@ describe('the OpenAPI document', () => {
       return value
     })
     expect([...formats].sort()).toEqual(['integer int64', 'number double'])
-    expect(document.components.schemas.Range!.properties.bytes).toEqual({ type: 'integer', format: 'int64' })
+    expect(document.components.schemas.Range!.properties.bytes).toEqual({
+      type: 'integer',
+      format: 'int64',
+      description: expect.any(String),
+    })
   })
 
   it('documents every error code', () => {

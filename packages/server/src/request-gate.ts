@@ -132,7 +132,7 @@ export class RequestGate {
 }
 
 /** The routes of locks are admitted as renewals. Any other write could give a lock two holders. */
-function refuseOwnedKey(key: Key): CordilleraError | undefined {
+export function refuseOwnedKey(key: Key): CordilleraError | undefined {
   if (!key.startsWith(LOCKS_SPAN.start)) return refuseNativeWrite(key)
   return badRequest('this keyspace holds the locks; change them through /v1/locks, or with cordillera lock')
 }

@@ -17,6 +17,7 @@ it('lets no other route write to the keyspace of the locks', async () => {
   for (const request of [
     { method: 'PUT', path: `/v1/kv/a${query}`, body: 'other' },
     { method: 'POST', path: `/v1/kv/a${query}&add=1` },
+    { method: 'POST', path: `/v1/kv/a${query}&touch=1` },
     { method: 'DELETE', path: `/v1/kv/a${query}` },
     { method: 'DELETE', path: `/v1/kv${query}&prefix=a` },
     { method: 'POST', path: `/v1/batch${query}`, body: '{"ops":[{"op":"put","key":"a","value":"b"}]}' },
