@@ -180,6 +180,14 @@ test('a draft outlasts a token for its own user only, and logging out asks about
   await tab.press('Discard and log out', dialog)
   await page.getByLabel('Token').waitFor()
   expect(await stores()).toEqual([[], []])
+
+  // Playwright turns the back/forward cache off, so this plays a page that comes out of it.
+  await logIn('ada')
+  await tab.visit('settings', 'rangeSplitBytes')
+  await setting('movesPerNodeMax').fill('8')
+  await page.evaluate("dispatchEvent(new PageTransitionEvent('pageshow', { persisted: true }))")
+  await page.getByLabel('Token').waitFor()
+  expect(await stores()).toEqual([[], []])
   tab.expectNoFaults()
 })
 
@@ -248,6 +256,16 @@ test('a key that went missing gets no expiry unasked, and a repeated write is no
   await tab.sees('OUTCOME_UNKNOWN', dialog)
   await tab.confirm('Create again', 'already saved')
   expect(Number((await node.fetch(pathOf('expiring'))).headers.get('expires-at'))).toBeGreaterThan(Date.now())
+
+  await edit('renewed', 'same', '&ttlMs=600000')
+  await dialog.getByLabel('Expires after').fill('5 h')
+  await loseAnswer(page, 'PUT')
+  await tab.press('Save', dialog)
+  await tab.sees('OUTCOME_UNKNOWN', dialog)
+  await put('renewed', 'same', '&ttlMs=600000')
+  await tab.press('Save', dialog)
+  await stored.waitFor()
+  await save('Overwrite')
 
   await edit('repeated', 'first')
   await valueField.fill('second')

@@ -6,7 +6,7 @@ import { MeContext, queryClient, SLOW_POLL_MS, usePoll, WHOAMI_PATH } from './da
 import { Brand, Loaded } from './parts/basics.js'
 import { DemoBar } from './shell/demo-bar.js'
 import { Login } from './shell/login.js'
-import { claimPage, isLeaving } from './shell/session.js'
+import { claimPage, isLeaving, onPageShow } from './shell/session.js'
 import { Shell } from './shell/shell.js'
 
 function Console() {
@@ -33,6 +33,7 @@ function Console() {
   )
 }
 
+addEventListener('pageshow', onPageShow)
 createRoot(document.getElementById('root')!).render(
   <QueryClientProvider client={queryClient}>
     <Console />

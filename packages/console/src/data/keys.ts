@@ -1,4 +1,5 @@
 import type { Keyspaces, ScanAnswer } from '@cordillera/api'
+import { CONSOLE_TIMEOUT_MS } from '@cordillera/base'
 import { useQuery } from '@tanstack/react-query'
 import { useEffect, useState } from 'react'
 import { type Bytes, fromArray, fromBase64url, toArray, toBase64url } from '../model/bytes.js'
@@ -150,19 +151,28 @@ export interface Write {
   readonly value: Bytes
   readonly expiresAt: number | undefined
   readonly ttlMs: number | undefined
+  /** By the browser's clock. */
+  readonly sentAtMs: number
 }
 
 /** Writes only if the key still has `version`, or, without one, only if it does not exist. */
 export async function writeEntry(
-  { keyspace, key, value, ...expiry }: Write,
+  { keyspace, key, value, expiresAt, ttlMs }: Write,
   version: string | undefined,
 ): Promise<void> {
-  await sendIfUnchanged(keyspace, key, version, { method: 'PUT', params: expiry, body: toArray(value) })
+  await sendIfUnchanged(keyspace, key, version, { method: 'PUT', params: { expiresAt, ttlMs }, body: toArray(value) })
 }
 
-/** True if the entry is what `write` would have left. The moment at which a TTL began is unknown. */
-export async function isResultOf({ keyspace, key, value, expiresAt, ttlMs }: Write, entry: Entry): Promise<boolean> {
-  const hasExpiry = ttlMs === undefined ? entry.expiresAt === expiresAt : entry.expiresAt !== undefined
+/**
+ * True if the entry is what `write` would have left. Its TTL began at about the time of sending, so
+ * with a wrong clock in the browser, the user sees a conflict instead.
+ */
+export async function isResultOf(write: Write, entry: Entry): Promise<boolean> {
+  const { keyspace, key, value, expiresAt, ttlMs, sentAtMs } = write
+  const hasExpiry =
+    ttlMs === undefined
+      ? entry.expiresAt === expiresAt
+      : entry.expiresAt !== undefined && Math.abs(entry.expiresAt - ttlMs - sentAtMs) <= CONSOLE_TIMEOUT_MS
   if (!hasExpiry || entry.size !== value.length) return false
   return (entry.value ?? (await readEntry(keyspace, key, true))?.value) === value
 }

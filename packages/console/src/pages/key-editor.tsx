@@ -115,7 +115,7 @@ export function EditDialog(props: EditProps) {
 
   async function save(): Promise<Outcome | undefined> {
     const opened = dialog.get()
-    const write = { keyspace, key, value: value!, expiresAt, ttlMs }
+    const write = { keyspace, key, value: value!, expiresAt, ttlMs, sentAtMs: Date.now() }
     let outcome: Outcome | undefined
     try {
       await writeEntry(write, replaced?.version)

@@ -26,6 +26,14 @@ export function restartWith(token: string | null): void {
   location.reload()
 }
 
+/**
+ * The browser's Back button can revive a page with its drafts and its token, even after its owner
+ * has logged out on a later page. So such a page starts over with a login.
+ */
+export function onPageShow({ persisted }: PageTransitionEvent): void {
+  if (persisted && owner !== undefined) restartWith(null)
+}
+
 /** Resolves to false if the node does not accept the token. */
 export async function logIn(token: string): Promise<boolean> {
   const me: Whoami = await (await send(WHOAMI_PATH, { headers: { Authorization: `Bearer ${token}` } })).json()
