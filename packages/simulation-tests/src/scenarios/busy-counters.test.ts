@@ -150,28 +150,32 @@ describe.for(Object.keys(LAYOUTS) as (keyof typeof LAYOUTS)[])('with %s', (layou
   })
 })
 
-it('a transaction that reads one of its two counters does not deadlock with batches', async () => {
-  const { clock } = cluster
-  const endMs = clock.now() + LOAD_MS
-  const tookMs: number[] = []
-  const callers = Array.from({ length: 12 }, async (_, i) => {
-    const gateway = gateways[i % 3]!
-    for (let round = i, startMs = clock.now(); startMs < endMs; round++, startMs = clock.now()) {
-      const keys = [`${LEFT}/${round % 2}`, `${RIGHT}/${(round + (i >> 2)) % 4}`]
-      const adds = keys.map((key): Mutation => ({ kind: 'add', key, by: 1 }))
-      if (i % 2 === 1) await gateway.router.transactions.write(adds, deadlineMs())
-      else
-        await transact(gateway, async (view) => {
-          await view.get(keys[1]!)
-          for (const key of keys) view.write(key, { by: 1 })
-        })
-      tookMs.push(clock.now() - startMs)
-    }
-  })
-  await settle(Promise.all(callers))
-  // Each deadlock lasts until a reservation lapses or a lock step gives up.
-  expect(Math.max(...tookMs)).toBeLessThan(2_000)
-})
+it.for([true, false])(
+  'a transaction that reads one of its two counters does not deadlock (sharing: %s)',
+  async (mayShare) => {
+    if (!mayShare) await start({ oldRelease: { name: '0.2.0', newest: Protocol.addInBatches } })
+    const { clock } = cluster
+    const endMs = clock.now() + LOAD_MS
+    const tookMs: number[] = []
+    const callers = Array.from({ length: 12 }, async (_, i) => {
+      const gateway = gateways[i % 3]!
+      for (let round = i, startMs = clock.now(); startMs < endMs; round++, startMs = clock.now()) {
+        const keys = [`${LEFT}/${round % 2}`, `${RIGHT}/${(round + (i >> 2)) % 4}`]
+        const adds = keys.map((key): Mutation => ({ kind: 'add', key, by: 1 }))
+        if (i % 2 === 1) await gateway.router.transactions.write(adds, deadlineMs())
+        else
+          await transact(gateway, async (view) => {
+            await view.get(keys[1]!)
+            for (const key of keys) view.write(key, { by: 1 })
+          })
+        tookMs.push(clock.now() - startMs)
+      }
+    })
+    await settle(Promise.all(callers))
+    // Each deadlock lasts until a reservation lapses or a lock step gives up.
+    expect(Math.max(...tookMs)).toBeLessThan(2_000)
+  },
+)
 
 describe('a batch that locks a shared key before its counter', () => {
   const add = (key: Key): Mutation => ({ kind: 'add', key, by: 1 })
