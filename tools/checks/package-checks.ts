@@ -98,7 +98,7 @@ function* checkImports({ directory, files }: Package) {
   }
 }
 
-/** Returns the folder of `src/` that holds the path, such as `log/`, or the file if there is none. */
+/** Returns the path's folder in `src/`, such as `log/`, or the name of a file at the top. */
 function partOf(path: string) {
   return /^src\/([^/]+\/?)/.exec(path)?.[1]?.replace(/\.js$/, '.ts') ?? path
 }

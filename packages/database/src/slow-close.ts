@@ -4,7 +4,7 @@ import type { DatabaseDeps } from './database-deps.js'
 /** Long enough for a flush or an election, so that a usual close causes no warning. */
 const SLOW_CLOSE_MS = 10_000
 
-/** What a database is doing at the time of the warning. */
+/** The state of a database at the time of the warning. */
 interface Activity {
   readonly status: string
   readonly runningTransactions: number

@@ -37,7 +37,7 @@ const VERB_FORMS: Readonly<Record<string, string>> = {
   Remove: 'removes removed',
 }
 
-/** What a filter searches: the row's text, the names that the commands print, and other verb forms. */
+/** A filter searches the row's text, the names that the commands print, and other verb forms. */
 export function filterTextOf(operator: OperatorInfo): string {
   const { operatorId, kind, reason, state, step, error } = operator
   const title = titleOf(operator)

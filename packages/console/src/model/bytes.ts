@@ -57,7 +57,7 @@ export const showText = (text: string): string =>
 /** A part of what the page shows of a value. */
 export interface Piece {
   readonly shown: string
-  /** What a copy of it has to contain, if that is not the text that is shown. */
+  /** The text for the clipboard, if it differs from the text that is shown. */
   readonly copied?: string
 }
 
