@@ -58,3 +58,14 @@ it('joins the same spans as release 0.1.0, because replicas must agree', () => {
   for (const one of [scattered.unite(ascending), scattered, ascending]) one.encode(writer)
   expect(crc32(writer.view())).toBe(4255268453)
 })
+
+it('evicts old deletions as soon as no new one stands before them, because replicas must agree', () => {
+  const times = new DeletionTimestampBounds()
+  const now = 100_000_000
+  times.note('new', now, 16_384)
+  // A resolved intent or an expired value may be older than the deletions before it.
+  for (let i = 1; i <= 300; i++) times.note(`old ${i}`, i, 16_384)
+  expect([times.advance(now), times.advance(now)]).toEqual([false, false])
+  times.note('new', now + 1, 16_384)
+  expect([times.advance(now + 1), times.advance(now + 1)]).toEqual([true, false])
+})

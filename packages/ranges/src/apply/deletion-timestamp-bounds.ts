@@ -18,6 +18,11 @@ export class DeletionTimestampBounds {
   #cells: Float64Array | undefined
   /** By the head of the key, oldest first. A span would spread them to all keys in it. */
   #recent: Map<Key, Version> | undefined
+  /**
+   * The version of the first entry in `#recent`, or 0 if unknown. To find that entry, V8 steps over
+   * all that were deleted before it, and those can be thousands.
+   */
+  #firstVersion: Version = 0
   /** Sorted and disjoint. */
   #spans: DeletedSpan[] = []
 
@@ -52,6 +57,7 @@ export class DeletionTimestampBounds {
     const recent = this.#recent
     const earlier = recent.get(head)
     if (earlier !== undefined) recent.delete(head)
+    if (earlier === this.#firstVersion) this.#firstVersion = 0
     recent.set(head, Math.max(version, earlier ?? 0))
     if (recent.size > recentMax) this.#evict(recentMax / 2, Number.POSITIVE_INFINITY)
   }
@@ -59,7 +65,9 @@ export class DeletionTimestampBounds {
   /** Moves the oldest exact deletions into spans, until `keep` are left or one is not `before`. */
   #evict(keep: number, before: Version): void {
     const recent = this.#recent!
+    if (this.#firstVersion > 0 && this.#firstVersion >= before) return
     for (const [oldest, deletedAt] of recent) {
+      this.#firstVersion = deletedAt
       if (recent.size <= keep || deletedAt >= before) break
       recent.delete(oldest)
       this.#noteInSpans(oldest, deletedAt)
