@@ -5,17 +5,17 @@ const KEPT_VIEW_BYTES_MAX = 512
 
 /** Memory that is reused for one piece after another, such as the rows of a flush. */
 export class ScratchBuffer {
-  readonly #small = Buffer.allocUnsafeSlow(KEPT_VIEW_BYTES_MAX)
+  #buffer = Buffer.allocUnsafeSlow(KEPT_VIEW_BYTES_MAX)
   readonly #views = new Array<Buffer | undefined>(KEPT_VIEW_BYTES_MAX + 1).fill(undefined)
-  #large = this.#small
 
-  /** The memory is not initialized, and is valid until the next call. */
+  /** The memory is not initialized. A shorter piece is the start of a longer one taken before it. */
   take(length: number): Buffer {
-    if (length <= KEPT_VIEW_BYTES_MAX) {
-      this.#views[length] ??= this.#small.subarray(0, length)
-      return this.#views[length]
+    if (length > this.#buffer.length) {
+      this.#buffer = Buffer.allocUnsafeSlow(2 * length)
+      this.#views.fill(undefined)
     }
-    if (length > this.#large.length) this.#large = Buffer.allocUnsafeSlow(2 * length)
-    return this.#large.subarray(0, length)
+    if (length > KEPT_VIEW_BYTES_MAX) return this.#buffer.subarray(0, length)
+    this.#views[length] ??= this.#buffer.subarray(0, length)
+    return this.#views[length]
   }
 }

@@ -1,5 +1,6 @@
 import { crc32 } from 'node:zlib'
-import { asBuffer, CordilleraError, fnvOfKey, type Key, ScratchBuffer, writeU32 } from '@cordillera/base'
+import { asBuffer, CordilleraError, fnvOfKey, type Key, ScratchBuffer, type Version, writeU32 } from '@cordillera/base'
+import { storedValueBytes, writeStoredValue } from '@cordillera/ranges'
 
 /**
  * Every row of the engine ends with a CRC-32 of its key and value. LevelDB may return damaged rows
@@ -8,7 +9,7 @@ import { asBuffer, CordilleraError, fnvOfKey, type Key, ScratchBuffer, writeU32 
  * Every supported runtime has CRC-32 natively, unlike LevelDB's CRC-32C. Checksums inside the
  * encodings would complicate three formats, and miss the expiry index.
  */
-const CHECKSUM_BYTES = 4
+export const CHECKSUM_BYTES = 4
 
 /** Appends checksums; the result is valid until the next call. */
 export class RowChecksumWriter {
@@ -19,6 +20,15 @@ export class RowChecksumWriter {
     const row = this.#scratch.take(length + CHECKSUM_BYTES)
     row.set(value, 0)
     writeU32(row, length, checksumOf(key, value) >>> 0)
+    return row
+  }
+
+  /** Like {@link withChecksum} for the stored form of a value, which it encodes in place. */
+  dataRow(key: Key, version: Version, value: Uint8Array, expiresAt: Version | undefined): Uint8Array {
+    const length = storedValueBytes(value, expiresAt)
+    const row = this.#scratch.take(length + CHECKSUM_BYTES)
+    writeStoredValue(row, version, value, expiresAt)
+    writeU32(row, length, checksumOf(key, this.#scratch.take(length)) >>> 0)
     return row
   }
 }

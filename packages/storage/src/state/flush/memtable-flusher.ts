@@ -6,7 +6,6 @@ import {
   type LogIndex,
   nextTurn,
   type ReplicaId,
-  ScratchBuffer,
   sleep,
   type Timer,
   type Version,
@@ -17,13 +16,11 @@ import {
   type SafePoint,
   STORED_VALUE_HEADER_BYTES_MAX,
   spanContains,
-  storedValueBytes,
   WHOLE_BATCH_LIMITS,
-  writeStoredValue,
 } from '@cordillera/ranges'
 import type { ChangeLog } from '../changes/change-log.js'
 import type { RecentExpiryTracker } from '../changes/recent-expiry-tracker.js'
-import type { ChecksummedEngine } from '../engine/checksummed-engine.js'
+import type { ChecksummedBatch, ChecksummedEngine } from '../engine/checksummed-engine.js'
 import { dataKey, metadataKey } from '../engine/engine-keys.js'
 import type { EngineWriteQueue } from '../engine/engine-write-queue.js'
 import { ReadBatchSizer } from '../engine/read-batch-sizer.js'
@@ -93,7 +90,7 @@ type Superseded = [key: Key, supersededAt: Version]
 
 /** The batch of a {@link FlushPart}, while it is being filled. */
 interface PartBatch {
-  readonly batch: EngineBatch
+  readonly batch: ChecksummedBatch
   readonly records: readonly LiveRecord[]
   /** Kept out of `batch` until the previous part is written, so the engine can reuse its memory. */
   readonly metadata: [key: Key, bytes: Uint8Array][]
@@ -114,7 +111,6 @@ interface Slice {
   bytes: number
   /** Grows with the load. */
   bytesMin: number
-  readonly scratch: ScratchBuffer
 }
 
 function isFull({ entries, bytes, bytesMin }: Slice): boolean {
@@ -404,7 +400,7 @@ export class MemtableFlusher implements FlushControl {
    */
   async #putWrites(part: PartBatch, writes: VersionChainTable, safePoint: SafePoint): Promise<void> {
     const { clock, engine, memtables, background } = this.#deps
-    const slice: Slice = { entries: 0, bytes: 0, bytesMin: 0, scratch: new ScratchBuffer() }
+    const slice: Slice = { entries: 0, bytes: 0, bytesMin: 0 }
     let sliceStartMs = clock.now()
     for (const list of part.slots) {
       if (list.length >= GAP_KEYS_MIN && writes.versionOf(list.at(-1)!) > safePoint.at(writes.keyOf(list.at(-1)!)))
@@ -447,9 +443,7 @@ export class MemtableFlusher implements FlushControl {
       if (value === undefined) {
         batch.delete(dataKey(key))
       } else {
-        const stored = slice.scratch.take(storedValueBytes(value, expiresAt))
-        writeStoredValue(stored, version, value, expiresAt)
-        batch.put(dataKey(key), stored)
+        batch.putValue(key, version, value, expiresAt)
         if (expiresAt !== undefined) this.#deps.expiries.put(batch, key, expiresAt)
         slice.bytes += STORED_VALUE_HEADER_BYTES_MAX + value.length
       }

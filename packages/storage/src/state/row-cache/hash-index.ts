@@ -41,6 +41,11 @@ export class HashIndex {
     return previous
   }
 
+  clear(): void {
+    this.#words = new Int32Array(2 * ENTRIES_MIN)
+    this.#size = 0
+  }
+
   /** The hash's entry, or the free one that it would take. */
   #find(hash: number): number {
     const words = this.#words
