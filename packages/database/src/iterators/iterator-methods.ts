@@ -8,8 +8,9 @@ import { isShut, notOpen } from '../level/not-open.js'
 import { checkOptions, OPTIONS } from '../options/call-options.js'
 import { ENCODED_PREFIX, spanOf } from '../options/key-span.js'
 import { checkBounds } from '../options/unset-bounds.js'
-import { DatabaseIterator } from './database-iterator.js'
+import { DatabaseIterator, ITERATORS } from './database-iterator.js'
 import type { IteratorMethod } from './item-decoder.js'
+import type { OpenIterators } from './open-iterators.js'
 import type { ScanHost } from './snapshot-scanner.js'
 
 /** The {@link ScanHost} of a database. */
@@ -98,6 +99,10 @@ export function openIterator(
 // biome-ignore lint/suspicious/noExplicitAny: TypeScript requires this signature of a mixin.
 export function withIterators<Base extends new (...args: any[]) => object>(base: Base): Base {
   return class extends base {
+    // Adding these on first use would make V8 discard the compiled code of all other calls.
+    [SPAN]: KeySpan | undefined;
+    [ITERATORS]: OpenIterators | undefined
+
     iterator(this: Level, options?: object): DatabaseIterator {
       return openIterator(this, 'iterator', options)
     }

@@ -10,6 +10,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
+  bytesOfMutations,
   mayRunAgain,
   needsDiskSpace,
   OUTCOME_FORGOTTEN,
@@ -20,7 +21,6 @@ import {
   type ScanPlan,
   type TransactionStep,
   type VersionedValue,
-  valueLengthOf,
   type WriteBlockBuilder,
   type WriteGuard,
 } from '@cordillera/ranges'
@@ -428,8 +428,7 @@ export function payloadBytes(payload: WritePayload): number {
   if (!isStep(payload)) return payload?.length ?? 0
   let bytes = 0
   if (payload.step === 'group' || payload.step === 'lock')
-    for (const mutation of payload.mutations)
-      bytes += KEY_OVERHEAD_BYTES + mutation.key.length + valueLengthOf(mutation)
+    bytes += KEY_OVERHEAD_BYTES * payload.mutations.length + bytesOfMutations(payload.mutations)
   if (payload.step === 'lock' || payload.step === 'enlist')
     for (const key of payload.secondaryKeys) bytes += KEY_OVERHEAD_BYTES + key.length
   if (payload.step === 'resolve') for (const key of payload.keys) bytes += KEY_OVERHEAD_BYTES + key.length

@@ -76,7 +76,8 @@ export class InMemoryRanges {
       contention: new ContentionMeter(clock, () => 1),
       isLone: () => false,
       rangeOf: (key) => (key < this.#border ? 1 : 2),
-      endOfRange: (key) => (key < this.#border ? this.#border : null),
+      spanOfRange: (key) =>
+        key < this.#border ? { start: '', end: this.#border } : { start: this.#border, end: null },
       admission: { tryBegin: () => undefined, onAnswered: () => {}, trackAge: (call) => call },
       gate: { needOf: () => undefined, wait: () => {} },
       send: (command, deadlineMs, done) => {
