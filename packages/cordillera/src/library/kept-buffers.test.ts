@@ -39,3 +39,23 @@ it('so does a buffer inside a msgpack value or a tuple', async () => {
   const [key, value] = (await level.iterator().all())[0]!
   expect([key[0], value.photo].map(keptBy)).toEqual([100, 100])
 })
+
+it('the store shares no memory of a large value with its writer or a listener', async () => {
+  const db = openWith<Buffer>('buffer')
+  const sublevel = db.sublevel<Uint8Array, Buffer>('a', { keyEncoding: 'buffer', valueEncoding: 'buffer' })
+  const large = () => Buffer.alloc(100_000, 'v')
+  const overwrite = (operations: { value: Buffer; encodedValue: Buffer }[]) => {
+    for (const { value, encodedValue } of operations) for (const bytes of [value, encodedValue]) bytes.fill(0)
+  }
+  for (const level of [db, sublevel]) {
+    const value = large()
+    const written = level.put(KEY, value)
+    value.fill(0)
+    // A listener also hears of a write that began before it was added.
+    level.on('write', overwrite)
+    await written
+    expect((await level.get(KEY))!.equals(large())).toBe(true)
+    await level.update(KEY, large)
+    expect((await level.get(KEY))!.equals(large())).toBe(true)
+  }
+})

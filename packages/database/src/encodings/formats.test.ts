@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { HEADROOM_BYTES } from '@cordillera/base'
 import { expect, onTestFinished, test } from 'vitest'
 import { storedValueOf } from './formats.js'
 
@@ -17,5 +18,5 @@ test.each([
   Buffer.allocUnsafe(1 << 18)
   const bytes = storedValueOf(value)
   expect(Buffer.compare(bytes, Buffer.from(value))).toBe(0)
-  expect(bytes.buffer.byteLength).toBeLessThanOrEqual(Math.max(8_192, bytes.length))
+  expect(bytes.buffer.byteLength).toBeLessThanOrEqual(Math.max(8_192, HEADROOM_BYTES + bytes.length))
 })

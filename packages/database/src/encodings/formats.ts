@@ -1,7 +1,9 @@
 import { Buffer } from 'node:buffer'
 import {
+  allocateWithHeadroom,
   asBuffer,
   CordilleraError,
+  HEADROOM_FROM_BYTES,
   isAscii,
   type Key,
   keyFromBytes,
@@ -110,7 +112,7 @@ export function storedValueOf(value: Formatted): Uint8Array {
     throw new CordilleraError('VALUE_TOO_LARGE', { detail })
   }
   if (typeof value !== 'string') return requestSlab.unpin(value)
-  const bytes = requestSlab.allocate(length)
+  const bytes = length < HEADROOM_FROM_BYTES ? requestSlab.allocate(length) : allocateWithHeadroom(length)
   bytes.write(value)
   return bytes
 }

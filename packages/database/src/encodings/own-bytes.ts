@@ -3,7 +3,7 @@
 // trust, and collects a whole batch before it hands us any of it.
 import { Buffer, isUtf8 } from 'node:buffer'
 import { types } from 'node:util'
-import { badRequest, dateOf } from '@cordillera/base'
+import { allocateWithHeadroom, badRequest, dateOf, HEADROOM_FROM_BYTES } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { currentMeter, withMeter } from './batch-meter.js'
 import type { Encoding, Formatted } from './formats.js'
@@ -113,7 +113,8 @@ function toOwnBytes(encoded: unknown, encoding: Encoding): Formatted {
   }
   // The limits on sizes refuse it later, and its copy could exhaust the memory.
   if (bytes.length > VALUE_BYTES_MAX || bytes === EMPTY) return bytes
-  const copy = Buffer.allocUnsafe(bytes.length)
+  const copy =
+    bytes.length >= HEADROOM_FROM_BYTES ? allocateWithHeadroom(bytes.length) : Buffer.allocUnsafe(bytes.length)
   copy.set(bytes)
   return copy
 }

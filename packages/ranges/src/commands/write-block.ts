@@ -1,15 +1,19 @@
-import { Buffer } from 'node:buffer'
+import type { Buffer } from 'node:buffer'
 import {
+  allocateWithHeadroom,
   ByteReader,
   ByteWriter,
   entrySlab,
+  HEADROOM_FROM_BYTES,
   hasDuplicateKey,
+  hasHeadroom,
   type Key,
   keyFromBytes,
   type NodeId,
   PROTOCOL_REHEARSAL,
   Protocol,
   requestSlab,
+  tryClaimHeadroom,
   type Version,
   varintBytes,
   writeU32,
@@ -98,14 +102,10 @@ const NO_STEP = -1
 /** The distance between any two sequence numbers has an encoding, so a leader can drop commands. */
 const SEQUENCE_MAX = 2 ** 52 - 1
 
-/** A block of this size has free bytes in front, so that it can become an entry without a copy. */
-const LARGE_BLOCK_BYTES = 16 << 10
-/** Fits the header of an entry, its two timestamps and the length of its block. */
-const HEADROOM_BYTES = 64
-/** The blocks whose headroom is still free. */
-const blocksWithHeadroom = new WeakSet<Uint8Array>()
-
-/** Builds a block. Keys and values are copied when they are added. */
+/**
+ * Builds a block. Keys and values are copied when they are added. But if the only command puts a
+ * value with headroom, the block shares that value's memory.
+ */
 export class WriteBlockBuilder {
   #epochVersion: number
   readonly #session: DedupSessionId
@@ -114,6 +114,8 @@ export class WriteBlockBuilder {
   #needsState = false
   #firstSequence = 0
   #lastSequence = 0
+  /** The value of the only command, while it is not in `#commands`. */
+  #uncopied: Uint8Array | undefined
 
   constructor(
     epochVersion: number,
@@ -128,7 +130,9 @@ export class WriteBlockBuilder {
 
   put(sequence: number, key: Key, value: Uint8Array, guard?: WriteGuard): this {
     this.#begin(PUT, sequence, key, guard)
-    this.#commands.bytes(value)
+    this.#commands.varint(value.length)
+    if (this.#count === 1 && hasHeadroom(value)) this.#uncopied = value
+    else this.#commands.raw(value)
     return this
   }
 
@@ -156,10 +160,11 @@ export class WriteBlockBuilder {
     this.#needsState = false
     this.#firstSequence = 0
     this.#lastSequence = 0
+    this.#uncopied = undefined
     return this
   }
 
-  /** Returns the block in a new buffer and resets the builder. */
+  /** Returns the block and resets the builder. */
   take(lowestOutstanding = this.#firstSequence, sentAfter: Version = 0): Uint8Array {
     const { nodeId, incarnation } = this.#session
     const first = this.#firstSequence
@@ -168,7 +173,7 @@ export class WriteBlockBuilder {
     if (this.protocol === PROTOCOL_REHEARSAL) header.unshift(0)
     let length = 1 + this.#commands.length
     for (const field of header) length += varintBytes(field)
-    const block = allocateBlock(length)
+    const block = this.#uncopied === undefined ? allocateBlock(length) : withRoomBefore(this.#uncopied, length)
     block[0] = this.protocol
     let at = 1
     for (const field of header) at = writeVarint(block, at, field)
@@ -181,6 +186,9 @@ export class WriteBlockBuilder {
     if (this.#count++ === 0) {
       this.#firstSequence = sequence
       this.#lastSequence = sequence
+    } else if (this.#uncopied !== undefined) {
+      this.#commands.raw(this.#uncopied)
+      this.#uncopied = undefined
     }
     const step = sequence - this.#lastSequence
     this.#lastSequence = sequence
@@ -194,16 +202,16 @@ export class WriteBlockBuilder {
 }
 
 function allocateBlock(bytes: number): Buffer {
-  if (bytes < LARGE_BLOCK_BYTES) return requestSlab.allocate(bytes)
-  const block = Buffer.allocUnsafeSlow(HEADROOM_BYTES + bytes).subarray(HEADROOM_BYTES)
-  blocksWithHeadroom.add(block)
-  return block
+  return bytes < HEADROOM_FROM_BYTES ? requestSlab.allocate(bytes) : allocateWithHeadroom(bytes)
 }
 
-/** Returns the block with `bytes` of its headroom in front, at most once. */
-function tryClaimHeadroom(block: Uint8Array, bytes: number): Buffer | undefined {
-  if (block.length < LARGE_BLOCK_BYTES || bytes > HEADROOM_BYTES || !blocksWithHeadroom.delete(block)) return undefined
-  return Buffer.from(block.buffer, block.byteOffset - bytes, bytes + block.length)
+/** Returns a block that ends with the value, and has `bytes` before it. */
+function withRoomBefore(value: Uint8Array, bytes: number): Buffer {
+  const inPlace = tryClaimHeadroom(value, bytes)
+  if (inPlace !== undefined) return inPlace
+  const block = allocateBlock(bytes + value.length)
+  block.set(value, bytes)
+  return block
 }
 
 /** Returns 0 for an empty block. The number is not checked. */
