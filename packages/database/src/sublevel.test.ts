@@ -153,3 +153,19 @@ it('a sublevel finds its keys if its separator is not ASCII', async () => {
   await sublevel.put('a', '1')
   expect([await sublevel.get('a'), await sublevel.has('a')]).toEqual(['1', true])
 })
+
+it.for(
+  ['->', '>-', '::', '!é', '!😀'].flatMap((separator) =>
+    ['utf8', 'buffer', 'view'].map((keyEncoding) => ({ separator, keyEncoding })),
+  ),
+)(
+  'clear() deletes exactly the keys of a sublevel with the separator $separator ($keyEncoding)',
+  async ({ separator, keyEncoding }) => {
+    const sublevel = db.sublevel('s', { separator, keyEncoding })
+    const others = ['+', '.', ';', '?', 'ê', '😁'].map((last) => `${separator}s${separator[0]}${last}key`)
+    await db.batch(puts(...others))
+    await sublevel.batch(puts('', 'a', 'é'))
+    await sublevel.clear()
+    expect(await db.keys().all()).toEqual(others)
+  },
+)
