@@ -70,7 +70,8 @@ test("the README's tables quote the page of results", () => {
 })
 
 test('the README quotes the mean CPU time of the real programs, with both stores syncing', () => {
-  const [, , , cpu] = rowsOf(sectionOf(RESULTS, 'Real programs')).find(([name]) => name === 'geometric mean')!
+  const measured = rowsOf(sectionOf(`${GUIDES}classic-level.md`, 'Measured costs'))
+  const [, , , cpu] = measured.find(([name]) => name === 'geometric mean')!
   expect(unwrapped('README.md')).toContain(` ${Number(cpu).toFixed(1)} times as much CPU time`)
 })
 
