@@ -59,3 +59,13 @@ it('the store shares no memory of a large value with its writer or a listener', 
     expect((await level.get(KEY))!.equals(large())).toBe(true)
   }
 })
+
+it('nor with an override of _put', async () => {
+  const db = openWith<Buffer>('buffer')
+  const put = Reflect.get(db, '_put').bind(db)
+  Reflect.set(db, '_put', (key: Buffer, value: Buffer, options: object) =>
+    put(key, value, options).then(() => value.fill(0)),
+  )
+  await db.put(KEY, Buffer.alloc(100_000, 'v'))
+  expect((await db.get(KEY))!.equals(Buffer.alloc(100_000, 'v'))).toBe(true)
+})

@@ -6,6 +6,7 @@ import { addOf, isCarrier } from './add-operation.js'
 /** The members of an operation that this file acts on. All others pass through. */
 interface Operation {
   type?: string
+  readonly value?: unknown
   readonly encodedValue?: unknown
 }
 
@@ -32,7 +33,8 @@ function asWritten(given: Operation): Operation {
 
 /** The store may keep the memory of a large value, so a listener must not get that. */
 function withOwnValue(operation: Operation): object {
-  const { encodedValue } = operation
+  const { value, encodedValue } = operation
   if (!Buffer.isBuffer(encodedValue) || encodedValue.length < HEADROOM_FROM_BYTES) return operation
-  return { ...operation, encodedValue: unpooledCopy(encodedValue) }
+  const copy = unpooledCopy(encodedValue)
+  return { ...operation, value: value === encodedValue ? copy : value, encodedValue: copy }
 }
