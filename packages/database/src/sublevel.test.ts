@@ -154,18 +154,25 @@ it('a sublevel finds its keys if its separator is not ASCII', async () => {
   expect([await sublevel.get('a'), await sublevel.has('a')]).toEqual(['1', true])
 })
 
+const SEPARATORS = ['->', '>-', '::', '!é', '!😀', '!\x7f', '!\xff', '!\ud7ff', '!\u{10ffff}']
+
 it.for(
-  ['->', '>-', '::', '!é', '!😀'].flatMap((separator) =>
-    ['utf8', 'buffer', 'view'].map((keyEncoding) => ({ separator, keyEncoding })),
-  ),
+  SEPARATORS.flatMap((separator) => ['utf8', 'buffer', 'view'].map((keyEncoding) => ({ separator, keyEncoding }))),
 )(
   'clear() deletes exactly the keys of a sublevel with the separator $separator ($keyEncoding)',
   async ({ separator, keyEncoding }) => {
     const sublevel = db.sublevel('s', { separator, keyEncoding })
-    const others = ['+', '.', ';', '?', 'ê', '😁'].map((last) => `${separator}s${separator[0]}${last}key`)
-    await db.batch(puts(...others))
-    await sublevel.batch(puts('', 'a', 'é'))
+    const binary = { keyEncoding: 'buffer' }
+    const neighbours = [-1, 1, 2].map((distance) => {
+      const key = Buffer.from(sublevel.prefix)
+      key[key.length - 1]! += distance
+      return key
+    })
+    for (const key of neighbours) await db.put(key, '', binary)
+    await sublevel.batch(puts('', 'a1', 'a2', 'é'))
+    await sublevel.clear({ prefix: 'a' })
+    expect(await sublevel.values().all()).toEqual(['', 'é'])
     await sublevel.clear()
-    expect(await db.keys().all()).toEqual(others)
+    expect(await db.keys(binary).all()).toEqual(neighbours)
   },
 )

@@ -150,3 +150,19 @@ describe('getSync', () => {
     expect(db.getSync('b', { snapshot: later })).toBeUndefined()
   })
 })
+
+it('update and approximateSize find the keys of a sublevel whose separator is not ASCII', async () => {
+  await db.open()
+  const sublevel = db.sublevel<Buffer, string>('s', { separator: '!é', keyEncoding: 'buffer' })
+  // With a listener, an update needs its key again, after the caller has reused the buffer.
+  sublevel.on('write', () => {})
+  await sublevel.open()
+  const key = Buffer.from('a')
+  const updated = sublevel.update(key, () => 'value')
+  key.fill('b')
+  await updated
+  expect(await sublevel.keys().all()).toEqual([Buffer.from('a')])
+  for (let i = 0; i < 10; i++) await sublevel.put(Buffer.of(i), randomBytes(10_000).toString('hex'))
+  await db.compactRange({ sublevel })
+  expect(await db.approximateSize({ sublevel })).toBeGreaterThan(50_000)
+})

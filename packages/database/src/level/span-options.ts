@@ -1,6 +1,6 @@
 import type { Span } from '@cordillera/ranges'
 import type { Snapshot, StartEndOptions } from 'classic-level'
-import { type Encoding, encodePrefix, type Formatted } from '../encodings/formats.js'
+import { boundOf, type Encoding, encodePrefix, type Formatted } from '../encodings/formats.js'
 import { checkOnlyOptions, OPTIONS } from '../options/call-options.js'
 import type { Fixed } from '../options/call-types.js'
 import { ENCODED_PREFIX, type RangeBounds } from '../options/key-span.js'
@@ -74,7 +74,7 @@ function storedBound(level: Level, encoding: Encoding, key: unknown): Formatted 
 
 /** Without a prefix, the span has all keys of `level`. */
 function spanOfPrefix(level: Level, encoding: Encoding, prefix: unknown): Span {
-  const within = level.prefixKey('', 'utf8', false) as string
+  const within = boundOf('', level.prefix ?? '')
   if (prefix === undefined) return encodePrefix(within, level.keyEncoding('utf8'), '')
   return encodePrefix(within, encoding, prefix)
 }

@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import { badRequest, type Cancellation, Deferred } from '@cordillera/base'
 import { noteWrite } from '../calls/self-conflict-detector.js'
-import { formatKey } from '../encodings/formats.js'
+import { boundOf, formatKey } from '../encodings/formats.js'
 import { copyIfDeferred } from '../encodings/own-bytes.js'
 import { type DatabaseHost, levelOf, storedKeyOf } from '../level/database-host.js'
 import { reported, SCOPE, startWrite } from '../level/guarded-level.js'
@@ -70,7 +70,7 @@ export class UpdateExecutor {
       if (typeof given !== 'object' || storedKeyOf(db, prefix, given, options) === storedKey) return given
       // The application has reused its buffer or array since the call.
       const encoding = level.keyEncoding(options.keyEncoding)
-      return encoding.decode(formatKey(storedKey, prefix.length + (level.prefix?.length ?? 0), encoding.format))
+      return encoding.decode(formatKey(storedKey, boundOf(prefix, level.prefix ?? '').length, encoding.format))
     }
     const reportsVersion = onVersion !== undefined
     const call = {
