@@ -83,18 +83,12 @@ export function copyKey(key: Key, target: Buffer, at: number): void {
   else for (let i = 0; i < key.length; i++) target[at + i] = key.charCodeAt(i)
 }
 
-/** Comparing each pair of this many keys is quicker than hashing them. */
-const FEW_KEYS_MAX = 16
-
 /**
  * Sorts the hashes of the keys, and the keys themselves only if two hashes are equal. A `Set` is
  * slower, because V8 interns every string that it is given.
  */
 export function hasDuplicateKey(items: readonly { readonly key: Key }[]): boolean {
-  if (items.length <= FEW_KEYS_MAX) {
-    for (let i = 1; i < items.length; i++) for (let j = 0; j < i; j++) if (items[i]!.key === items[j]!.key) return true
-    return false
-  }
+  if (items.length <= 2) return items.length === 2 && items[0]!.key === items[1]!.key
   const hashes = new Int32Array(items.length)
   for (let i = 0; i < items.length; i++) hashes[i] = seededHashOfKey(items[i]!.key, 0)
   hashes.sort()

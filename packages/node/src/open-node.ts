@@ -28,8 +28,7 @@ export async function openNode<T>(
   const bootstrap = new ClusterBootstrap(config, platform)
   const stored = await readProtocol(platform.identityDisk, config.release)
   const protocol = new LocalProtocolVersion(config.release, stored, (raised) => bootstrap.storeProtocol(raised))
-  // V8 stores 31 bits without boxing them, so code that it has compiled for one store fits the next.
-  const hashSeed = platform.random.u32() >> 1
+  const hashSeed = platform.random.u32()
   const budget = transport.clientBudget?.pool.node
   if (config.unfinishedRepair === 'state') throw interrupted('state')
   // The state database opens first, because it locks the directory.

@@ -43,17 +43,8 @@ export function spanContains(span: Span, key: Key): boolean {
   return key >= span.start && (span.end === null || key < span.end)
 }
 
-export function spanContainsAll({ start, end }: Span, items: readonly { readonly key: Key }[]): boolean {
-  return areBetween(start, end, items)
-}
-
-/** Spans have many shapes. With only their bounds, V8 need not compile this loop for each. */
-function areBetween(start: Key, end: Key | null, items: readonly { readonly key: Key }[]): boolean {
-  for (let i = 0; i < items.length; i++) {
-    const { key } = items[i]!
-    if (key < start || (end !== null && key >= end)) return false
-  }
-  return true
+export function spanContainsAll(span: Span, items: readonly { readonly key: Key }[]): boolean {
+  return items.every(({ key }) => spanContains(span, key))
 }
 
 export function spansOverlap(a: Span, b: Span): boolean {

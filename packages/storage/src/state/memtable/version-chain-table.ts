@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { copyKey, type Key, keyAt, NO_BYTES, Slab, type Version } from '@cordillera/base'
+import { copyKey, type Key, keyAt, Slab, type Version } from '@cordillera/base'
 import { ExpiringWrite, MvccWrite } from '@cordillera/ranges'
 
 /**
@@ -45,9 +45,9 @@ export class VersionChainTable {
   /** Head of the free list, linked through `OLDER`. */
   #free: Slot = NO_SLOT
   #keyCount = 0
-  /** The buffers that values point into, and their reference counts. The first place stays empty. */
-  #sources: (Buffer | undefined)[] = [undefined]
-  #uses = [0]
+  /** The buffers that values point into, and their reference counts. */
+  #sources: (Buffer | undefined)[] = []
+  #uses: number[] = []
   /** Consecutive writes from one entry share their source. */
   #lastSource: Uint8Array | undefined
   /** Where {@link #lastSource}, or its copy, starts in the last of the sources. */
@@ -188,7 +188,8 @@ export class VersionChainTable {
     const field = 2 * slot
     const version = this.#versions[slot]!
     const held = this.#fields[field + SOURCE]!
-    const source = held === NO_SLOT ? NO_BYTES : this.#sources[held]!
+    if (held === NO_SLOT) return MvccWrite.of(key, version, undefined)
+    const source = this.#sources[held]!
     const start = this.#fields[field + START]!
     const end = this.#fields[field + END]!
     const expiresAt = this.#expiries.size === 0 ? undefined : this.#expiries.get(slot)
@@ -202,8 +203,8 @@ export class VersionChainTable {
     this.#end = 0
     this.#free = NO_SLOT
     this.#keyCount = 0
-    this.#sources = [undefined]
-    this.#uses = [0]
+    this.#sources = []
+    this.#uses = []
     this.#lastSource = undefined
     this.#pinnedBytes = 0
     this.#sharedBuffers = new WeakSet()
@@ -225,14 +226,19 @@ export class VersionChainTable {
     this.#versions[slot] = write.version
     const { expiresAt } = write
     if (expiresAt !== undefined) this.#expiries.set(slot, expiresAt)
-    const { source, isDeletion } = write
-    if (!isDeletion && source !== this.#lastSource) this.#retain(source)
+    if (write.isDeletion) {
+      fields[field + SOURCE] = NO_SLOT
+      fields[field + START] = 0
+      fields[field + END] = write.end
+      return
+    }
+    const { source } = write
+    if (source !== this.#lastSource) this.#retain(source)
     const held = this.#sources.length - 1
-    if (!isDeletion) this.#uses[held]!++
-    const offset = isDeletion ? 0 : this.#lastOffset
-    fields[field + SOURCE] = isDeletion ? NO_SLOT : held
-    fields[field + START] = offset + write.start
-    fields[field + END] = offset + write.end
+    this.#uses[held]!++
+    fields[field + SOURCE] = held
+    fields[field + START] = this.#lastOffset + write.start
+    fields[field + END] = this.#lastOffset + write.end
   }
 
   /**
