@@ -8,7 +8,10 @@ export class ScratchBuffer {
   #buffer = Buffer.allocUnsafeSlow(KEPT_VIEW_BYTES_MAX)
   readonly #views = new Array<Buffer | undefined>(KEPT_VIEW_BYTES_MAX + 1).fill(undefined)
 
-  /** The memory is not initialized. A shorter piece is the start of a longer one taken before it. */
+  /**
+   * The memory is not initialized. All pieces start at the same byte, so a shorter piece shows the
+   * start of the one before it. A longer piece may lose those bytes.
+   */
   take(length: number): Buffer {
     if (length > this.#buffer.length) {
       this.#buffer = Buffer.allocUnsafeSlow(2 * length)
