@@ -75,70 +75,23 @@ export function keyAt(source: Buffer, start: number, end: number): Key {
 }
 
 /** From this length on, one native call handles a key faster than a loop over its characters. */
-const LONG_KEY_BYTES = 24
+export const LONG_KEY_BYTES = 24
 
-/** Copies the key's bytes. `target` must have room for them. */
-export function copyKey(key: Key, target: Buffer, at: number): void {
-  if (key.length >= LONG_KEY_BYTES) (target as Latin1Buffer).latin1Write(key, at)
-  else for (let i = 0; i < key.length; i++) target[at + i] = key.charCodeAt(i)
+/** Copies the key's bytes, and returns their number. It cuts a long key off at the end of `target`. */
+export function copyKey(key: Key, target: Buffer, at: number): number {
+  if (key.length >= LONG_KEY_BYTES) return (target as Latin1Buffer).latin1Write(key, at)
+  for (let i = 0; i < key.length; i++) target[at + i] = key.charCodeAt(i)
+  return key.length
 }
 
-/**
- * Sorts the hashes of the keys, and the keys themselves only if two hashes are equal. A `Set` is
- * slower, because V8 interns every string that it is given.
- */
-export function hasDuplicateKey(items: readonly { readonly key: Key }[]): boolean {
-  if (items.length <= 2) return items.length === 2 && items[0]!.key === items[1]!.key
-  const hashes = new Int32Array(items.length)
-  for (let i = 0; i < items.length; i++) hashes[i] = seededHashOfKey(items[i]!.key, 0)
-  hashes.sort()
-  let distinct = 1
-  while (distinct < hashes.length && hashes[distinct] !== hashes[distinct - 1]) distinct++
-  if (distinct === hashes.length) return false
-  return items
-    .map(({ key }) => key)
-    .sort()
-    .some((key, i, sorted) => i > 0 && key === sorted[i - 1])
-}
-
-/** Holds a long key while it is hashed. Reading a joined or sliced string is several times slower. */
-const hashedWords = new Int32Array(1024)
-const hashedBytes = Buffer.from(hashedWords.buffer) as Latin1Buffer
-
-/** FNV-1a as a signed integer. Stored data depends on it, so it must not change. */
-export function fnvOfKey(key: Key): number {
-  let hash = 0x811c9dc5 | 0
-  const copied = key.length < LONG_KEY_BYTES ? 0 : hashedBytes.latin1Write(key, 0)
-  for (let i = 0; i < copied; i++) hash = Math.imul(hash ^ hashedBytes[i]!, 0x01000193)
-  for (let i = copied; i < key.length; i++) hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
-  return hash
-}
-
-/** Folded FNV-1a of 30 bits, which V8 keeps as a small integer. Collisions are easy to craft. */
-export function hashOfKey(key: Key): number {
-  const hash = fnvOfKey(key)
-  return (hash ^ (hash >>> 16)) & 0x3fffffff
-}
-
-/**
- * Not cryptographic, but keys crafted to collide under one seed do not collide under others. The
- * result depends on the byte order of the machine, so it must not be stored.
- */
-export function seededHashOfKey(key: Key, seed: number): number {
-  let hash = seed
-  const words = key.length < LONG_KEY_BYTES ? 0 : hashedBytes.latin1Write(key, 0) >> 2
-  for (let i = 0; i < words; i++) {
-    // One round would pass on a change of the highest bit in the same way for every seed.
-    hash = Math.imul(hash ^ hashedWords[i]!, 0x85ebca6b)
-    hash = Math.imul(hash ^ (hash >>> 15), 0xc2b2ae35)
-    hash ^= hash >>> 13
+/** Negative if the key in `[start, end)` sorts before `other`, and 0 if they are equal. */
+export function compareKeyAt(source: Uint8Array, start: number, end: number, other: Key): number {
+  const length = Math.min(end - start, other.length)
+  for (let i = 0; i < length; i++) {
+    const difference = source[start + i]! - other.charCodeAt(i)
+    if (difference !== 0) return difference
   }
-  for (let i = 4 * words; i < key.length; i++) {
-    hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
-    hash ^= hash >>> 15
-  }
-  hash = Math.imul(hash, 0x2c1b3c6d)
-  return hash ^ (hash >>> 13)
+  return end - start - other.length
 }
 
 const NOT_ASCII = /[\x80-\uffff]/g
