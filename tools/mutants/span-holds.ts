@@ -37,8 +37,8 @@ export const spanHoldMutants: readonly Mutant[] = [
     name: 'flush-ignores-holds',
     ...kept,
     file: 'packages/storage/src/state/flush/memtable-flusher.ts',
-    find: 'const oldest = safePoint.at(key)',
-    put: 'const oldest = safePoint.highest',
+    find: 'if (version > safePoint.lowest)',
+    put: 'if (version > safePoint.highest)',
   },
   {
     name: 'sweep-ignores-holds',

@@ -1,5 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
+const PLAIN_GROUP = 'packages/ranges/src/commands/plain-group'
+
 /** Bugs planted in transactions. */
 export const transactionMutants: readonly Mutant[] = [
   {
@@ -10,6 +12,38 @@ export const transactionMutants: readonly Mutant[] = [
     put: "if (write.key === '') return OUTCOME_LOCKED",
     test: 'packages/ranges/src/apply/apply-transaction',
     profile: 'swarm',
+  },
+  {
+    name: 'plain-group-ignores-intent',
+    row: 'rule: an intent blocks other writes to its key',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
+    find: ' || this.#view.metadata.transactions.hasIntents',
+    put: '',
+    test: PLAIN_GROUP,
+  },
+  {
+    name: 'plain-group-overtakes-writes',
+    row: 'rule: the versions of a key rise',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
+    find: 'this.writes.length === 0 && this.#written === undefined',
+    put: 'this.#written === undefined',
+    test: PLAIN_GROUP,
+  },
+  {
+    name: 'condition-misses-plain-group',
+    row: 'rule: a condition sees the earlier commands of its entry',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
+    find: 'for (const write of this.#plain ?? []) this.#written.set(write.key, write)',
+    put: '',
+    test: PLAIN_GROUP,
+  },
+  {
+    name: 'plain-group-hides-deletions',
+    row: 'rule: a transaction notices a key that was deleted after its snapshot',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
+    find: 'if (step.hasDeletes)',
+    put: 'if (step.length < 0)',
+    test: PLAIN_GROUP,
   },
   {
     name: 'read-ignores-intents',

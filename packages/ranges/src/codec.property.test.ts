@@ -212,7 +212,11 @@ describe('applying an entry', () => {
         let version = 4
         const versions = new Map(blocks.map((b) => [b, b.commands.map(() => version++)]))
         expect(
-          writes.map(({ key: written, value: bytes, version: at }) => ({ key: written, value: bytes, version: at })),
+          Array.from(writes, ({ key: written, value: bytes, version: at }) => ({
+            key: written,
+            value: bytes,
+            version: at,
+          })),
         ).toEqual(
           accepted.flatMap((b) =>
             b.commands.map((c, i) => ({

@@ -121,7 +121,7 @@ function layouts(protocol: number): string[] {
     const { writes, idempotencyRecords } = applyEntry(view, bytes)
     const table = roundTrip(metadata, (one) => one.encode(protocol), RangeMetadata.decode)
     const records = idempotencyRecords.map((record) => hex(encodeIdempotencyRecord(record)))
-    return [hex(bytes), ...writes.map(({ key, version }) => `${key}@${version}`), ...records, table].join(' ')
+    return [hex(bytes), ...Array.from(writes, ({ key, version }) => `${key}@${version}`), ...records, table].join(' ')
   }
 
   return [

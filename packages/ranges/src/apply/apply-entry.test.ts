@@ -102,7 +102,7 @@ describe('a write block', () => {
     for (let i = 1; i <= 100; i++) builder.put(i, `b${i}`, value, { ifVersion: 0 })
     const { writes, results } = new TestRange().apply(builder.take(1))
     expect(writes).toHaveLength(100)
-    expect(results).toMatchObject([{ outcomes: writes.map(({ version }) => version) }])
+    expect(results).toMatchObject([{ outcomes: Array.from(writes, ({ version }) => version) }])
   })
 
   it('copies values when they are added', () => {
@@ -115,7 +115,7 @@ describe('a write block', () => {
   it('is read by its own protocol, whatever else is in the entry', () => {
     const newer = new WriteBlockBuilder(5, session, 64, PROTOCOL_REHEARSAL).put(1, 'c', value).take()
     const { writes } = new TestRange().apply(block(5, 'b'), newer, block(5, 'b'))
-    expect(writes.map(({ key }) => key)).toEqual(['b', 'c', 'b'])
+    expect(Array.from(writes, ({ key }) => key)).toEqual(['b', 'c', 'b'])
   })
 
   it('is rejected if it has an unknown command or the wrong length', () => {
@@ -142,7 +142,7 @@ describe('applying an entry', () => {
     const deletes = new WriteBlockBuilder(5).delete(0, 'c').take()
     const { timestamp, commandCount, writes, results } = new TestRange().apply(block(5, 'b', 'c'), deletes)
     expect([timestamp, commandCount]).toEqual([9, 3])
-    expect(writes.map(({ key, value: written, version }) => [key, written?.toString(), version])).toEqual([
+    expect(Array.from(writes, ({ key, value: written, version }) => [key, written?.toString(), version])).toEqual([
       ['b', 'value of b', 9],
       ['c', 'value of c', 10],
       ['c', undefined, 11],
@@ -162,7 +162,7 @@ describe('applying an entry', () => {
   it('rejects a whole block if one key is outside the span', () => {
     for (const outside of ['a\xff', 'd', 'd\x00']) {
       const { writes, results } = new TestRange().apply(block(5, 'b'), block(5, 'b', outside, 'c'), block(5, 'c\xff'))
-      expect(writes.map(({ key }) => key)).toEqual(['b', 'c\xff'])
+      expect(Array.from(writes, ({ key }) => key)).toEqual(['b', 'c\xff'])
       expect(results.map(({ kind }) => kind)).toEqual(['applied', 'epoch-mismatch', 'applied'])
     }
   })
@@ -309,7 +309,7 @@ describe('an idempotency id', () => {
   it('identifies one operation of one key, and later commands of an entry see its outcome', () => {
     const range = new TestRange()
     const { writes, results } = range.apply(put(1), put(1), put(1, 0, 'b'))
-    expect(writes.map(({ key, version }) => [key, version])).toEqual([
+    expect(Array.from(writes, ({ key, version }) => [key, version])).toEqual([
       ['c', 9],
       ['b', 11],
     ])
@@ -352,11 +352,11 @@ describe('a value with a time to live', () => {
 
   it('expires at its version plus its time to live', () => {
     const { writes } = new TestRange().apply(guarded({ ttlMs: 3 }), block(5, 'b'))
-    expect(writes.map(({ version, expiresAt }) => [version, expiresAt])).toEqual([
+    expect(Array.from(writes, ({ version, expiresAt }) => [version, expiresAt])).toEqual([
       [9, 3_009],
       [10, undefined],
     ])
-    expect(writes.map((write) => [write.versionAt(3_008), write.versionAt(3_009)])).toEqual([
+    expect(Array.from(writes, (write) => [write.versionAt(3_008), write.versionAt(3_009)])).toEqual([
       [9, 0],
       [10, 10],
     ])
@@ -408,7 +408,7 @@ describe('a value with a time to live', () => {
     range.ends.set('c', 9)
     const collect = new WriteBlockBuilder(5).delete(0, 'c', { ifVersion: 0 }).take()
     const { writes } = range.apply(collect)
-    expect(writes.map(({ key, isDeletion }) => [key, isDeletion])).toEqual([['c', true]])
+    expect(Array.from(writes, ({ key, isDeletion }) => [key, isDeletion])).toEqual([['c', true]])
     range.ends.clear()
     range.apply(block(5, 'c'))
     expect(range.apply(collect).writes).toEqual([])

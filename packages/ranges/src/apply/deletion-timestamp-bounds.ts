@@ -123,7 +123,9 @@ export class DeletionTimestampBounds {
         .key(last === first ? '' : last)
         .varint(version)
     writer.varint(this.#recent?.size ?? 0)
-    for (const [head, version] of this.#recent ?? []) writer.key(head).varint(version)
+    this.#recent?.forEach((version, head) => {
+      writer.key(head).varint(version)
+    })
   }
 
   static decode(reader: ByteReader): DeletionTimestampBounds {

@@ -64,7 +64,7 @@ export function advanceRecording(
  */
 export function changesOf(
   { spans }: ChangeRecording,
-  writes: readonly MvccWrite[],
+  writes: Iterable<MvccWrite>,
   cleanups: ReadonlyMap<MvccWrite, boolean> | undefined,
 ): Change[] {
   const changes: Change[] = []

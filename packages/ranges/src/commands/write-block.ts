@@ -32,6 +32,7 @@ import {
   VALUE_BYTES_MAX,
 } from '../limits.js'
 import { splitIdempotency } from './idempotency-record.js'
+import { PlainGroup } from './plain-group.js'
 import {
   addsIntents,
   decodeTransactionStep,
@@ -265,16 +266,10 @@ export function checkWriteBlock(block: Uint8Array, steps?: (TransactionStep | un
       checkStorable(longKey)
       reader.skipBytes(VALUE_BYTES_MAX)
     } else if ((flags & KIND_MASK) === TRANSACTION) {
-      const step = readStep(reader)
+      const step = readStepLazily(reader)
       if (isModify(step)) checkStorable(longKey)
-      if ('mutations' in step) {
-        for (const mutation of step.mutations) if (storesValue(mutation)) checkStorable(mutation.key)
-        if (hasDuplicateKey(step.mutations)) throw malformed('transaction', 'duplicate key')
-        keys += step.mutations.length
-      }
+      keys += checkKeysOf(step)
       needsState ||= header.needsState || readsState(step)
-      if ('secondaryKeys' in step) keys += step.secondaryKeys.length
-      if (step.step === 'resolve') keys += step.keys.length
       if (keys > BLOCK_KEYS_MAX) throw malformed('write block', 'too many keys')
       if (steps !== undefined) steps[i] = step
     }
@@ -283,6 +278,20 @@ export function checkWriteBlock(block: Uint8Array, steps?: (TransactionStep | un
   // Replicas read stored values only for blocks that declare their conditions.
   if (needsState && !header.needsState) throw malformed('write block', 'undeclared conditions')
   return header
+}
+
+/** Checks the keys that a step lists, and returns their number. */
+function checkKeysOf(step: TransactionStep): number {
+  if (step instanceof PlainGroup) {
+    if (step.hasDuplicateKey()) throw malformed('transaction', 'duplicate key')
+    return step.length
+  }
+  if (step.step === 'resolve') return step.keys.length
+  const secondaries = 'secondaryKeys' in step ? step.secondaryKeys.length : 0
+  if (!('mutations' in step)) return secondaries
+  for (const mutation of step.mutations) if (storesValue(mutation)) checkStorable(mutation.key)
+  if (hasDuplicateKey(step.mutations)) throw malformed('transaction', 'duplicate key')
+  return step.mutations.length + secondaries
 }
 
 /** Skips a key that is too short to exceed the limit, so that a usual put allocates nothing. */
@@ -489,6 +498,7 @@ export function conditionsOf(entry: Uint8Array, start: number): EntryConditions 
 }
 
 function readsState(step: TransactionStep): boolean {
+  if (step instanceof PlainGroup) return false
   return isModify(step) || ('mutations' in step && step.mutations.some(readsKey))
 }
 
@@ -509,9 +519,20 @@ export function readSequence(reader: ByteReader, before: number): number {
   return sequence
 }
 
-export function readStep(reader: ByteReader): TransactionStep {
+function readStep(reader: ByteReader): TransactionStep {
+  return decodeTransactionStep(skipStep(reader))
+}
+
+/** Reads a step, and leaves the mutations of a {@link PlainGroup} encoded. */
+export function readStepLazily(reader: ByteReader): TransactionStep {
+  const encoded = skipStep(reader)
+  return PlainGroup.tryRead(encoded) ?? decodeTransactionStep(encoded)
+}
+
+/** Returns a reader of the step that it has skipped. */
+function skipStep(reader: ByteReader): ByteReader {
   const start = reader.skipBytes(COMMAND_BYTES_MAX)
-  return decodeTransactionStep(new ByteReader(reader.source, start, reader.offset, reader.protocol))
+  return new ByteReader(reader.source, start, reader.offset, reader.protocol)
 }
 
 /**

@@ -15,7 +15,7 @@ beforeEach(() => {
   release.hasBug = true
   const { apply } = StateStore.prototype
   StateStore.prototype.apply = function (replica, index, term, writes, ...rest) {
-    if (release.hasBug && writes.some(({ key }) => key.endsWith('poison'))) throw new TypeError('a planted\x1bbug')
+    if (release.hasBug && [...writes].some(({ key }) => key.endsWith('poison'))) throw new TypeError('a planted\x1bbug')
     apply.call(this, replica, index, term, writes, ...rest)
   }
   return () => {

@@ -19,11 +19,18 @@ export class SpanSizeSample {
   #stepBytes = 0
 
   add(key: Key, bytes: number): void {
-    this.#skippedBytes += bytes
-    if (this.#skippedBytes < this.#stepBytes) return
-    this.#samples.push({ key, bytes: this.#skippedBytes })
-    this.#stepBytes += this.#skippedBytes * STEP_FRACTION
+    if (this.trySkip(bytes)) return
+    const sampledBytes = this.#skippedBytes + bytes
+    this.#samples.push({ key, bytes: sampledBytes })
+    this.#stepBytes += sampledBytes * STEP_FRACTION
     this.#skippedBytes = 0
+  }
+
+  /** Counts a row, unless {@link add} must be called because it needs the key. */
+  trySkip(bytes: number): boolean {
+    if (this.#skippedBytes + bytes >= this.#stepBytes) return false
+    this.#skippedBytes += bytes
+    return true
   }
 
   addAll(other: SpanSizeSample): void {

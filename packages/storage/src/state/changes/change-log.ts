@@ -91,7 +91,7 @@ export interface RecordedChanges {
   record(
     replica: ReplicaState,
     before: ChangeRecording | undefined,
-    writes: readonly MvccWrite[],
+    writes: Iterable<MvccWrite>,
     changes: readonly Change[],
   ): void
   /**
@@ -181,7 +181,7 @@ export class ChangeLog implements RecordedChanges {
   record(
     replica: ReplicaState,
     before: ChangeRecording | undefined,
-    writes: readonly MvccWrite[],
+    writes: Iterable<MvccWrite>,
     changes: readonly Change[],
   ): void {
     const { memtables, recentExpiries } = this.#deps

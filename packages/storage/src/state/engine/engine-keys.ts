@@ -26,7 +26,7 @@ import type { BoundedSpan } from './state-engine.js'
  * Data keys contain no replica id, so a split moves nothing. Escaping turns `\x00` into `\x00\xff`
  * and appends `\x00\x01`. This preserves order, and no escaped key is a prefix of another.
  */
-const DATA_TAG = 'd'
+export const DATA_TAG = 'd'
 const HISTORY_TAG = 'h'
 const IDEMPOTENCY_TAG = 'i'
 const METADATA_TAG = 'm'

@@ -1,5 +1,5 @@
 import { assert, type LogIndex, type RangeId, type Term } from '@cordillera/base'
-import { type Descriptor, type MvccWrite, spanContains } from '@cordillera/ranges'
+import { type Descriptor, type EntryWrites, PlainWrites, type Span, spanContains } from '@cordillera/ranges'
 import type { MemtableList } from '../memtable/memtable-list.js'
 import { type LiveReplica, liveReplica, type NewReplica, newRecord, type ReplicaCatalog } from '../replica-catalog.js'
 
@@ -76,13 +76,10 @@ export class DirtyReplicaTracker {
     this.#excluded.push(live)
   }
 
-  apply(live: LiveReplica, index: LogIndex, term: Term, writes: readonly MvccWrite[], descriptor: Descriptor): void {
+  apply(live: LiveReplica, index: LogIndex, term: Term, writes: EntryWrites, descriptor: Descriptor): void {
     assertNext(live, index, term)
     if (writes.length > 0) {
-      for (const { key, isDeletion } of writes) {
-        assert(spanContains(live.descriptor, key), 'a replica writes within its span')
-        if (isDeletion) this.hasDeletes = true
-      }
+      this.#check(live.descriptor, writes)
       this.#memtables.write(live.descriptor, writes, this.#catalog.safePoint)
     }
     const { start, end } = live.descriptor
@@ -126,6 +123,17 @@ export class DirtyReplicaTracker {
     live.flushedTenMinutesAgo = Math.min(live.flushedTenMinutesAgo, right.flushedTenMinutesAgo)
     live.metadataChangesWritten = UNWRITTEN
     this.#advance(live, index, term, whole)
+  }
+
+  #check(span: Span, writes: EntryWrites): void {
+    if (writes instanceof PlainWrites) {
+      for (const { group } of writes.groups) this.#note(group.isWithin(span), group.hasDeletes)
+    } else for (const { key, isDeletion } of writes) this.#note(spanContains(span, key), isDeletion)
+  }
+
+  #note(isWithinSpan: boolean, hasDeletes: boolean): void {
+    assert(isWithinSpan, 'a replica writes within its span')
+    if (hasDeletes) this.hasDeletes = true
   }
 
   #advance(live: LiveReplica, index: LogIndex, term: Term, descriptor: Descriptor): void {

@@ -21,7 +21,7 @@ import {
 import type { ChangeLog } from '../changes/change-log.js'
 import type { RecentExpiryTracker } from '../changes/recent-expiry-tracker.js'
 import type { ChecksummedBatch, ChecksummedEngine } from '../engine/checksummed-engine.js'
-import { dataKey, metadataKey } from '../engine/engine-keys.js'
+import { DATA_TAG, keyOfData, metadataKey } from '../engine/engine-keys.js'
 import type { EngineWriteQueue } from '../engine/engine-write-queue.js'
 import { ReadBatchSizer } from '../engine/read-batch-sizer.js'
 import type { BoundedSpan, EngineBatch } from '../engine/state-engine.js'
@@ -29,7 +29,7 @@ import type { ExpiryIndex } from '../expiry-index.js'
 import type { IdempotencyRecordStore } from '../idempotency-record-store.js'
 import type { InFlightReadTracker } from '../in-flight-read-tracker.js'
 import { ENTRY_OVERHEAD_BYTES, type SlotList } from '../memtable/memtable.js'
-import { type MemtableList, valueOfWrite } from '../memtable/memtable-list.js'
+import type { MemtableList } from '../memtable/memtable-list.js'
 import { NO_SLOT, type Slot, type VersionChainTable } from '../memtable/version-chain-table.js'
 import { type MvccHistory, putHistory } from '../mvcc-history.js'
 import { type LiveRecord, tombstone } from '../records.js'
@@ -436,18 +436,19 @@ export class MemtableFlusher implements FlushControl {
     let next = start
     while (next < list.length && !isFull(slice)) {
       const slot = list[next++]!
-      const key = writes.keyOf(slot)
-      const { version, value, expiresAt } = writes.writeOf(slot, key)
-      const oldest = safePoint.at(key)
-      if (version > oldest) slice.bytes += this.#putHistory(part, writes, slot, key, oldest)
+      const engineKey = writes.taggedKeyOf(slot, DATA_TAG)
+      const version = writes.versionOf(slot)
+      const value = writes.valueAt(slot)
+      const expiresAt = writes.expiryOf(slot)
+      if (version > safePoint.lowest) slice.bytes += this.#putHistory(part, writes, slot, safePoint)
       if (value === undefined) {
-        batch.delete(dataKey(key))
+        batch.delete(engineKey)
       } else {
-        batch.putValue(key, version, value, expiresAt)
-        if (expiresAt !== undefined) this.#deps.expiries.put(batch, key, expiresAt)
+        batch.putValue(engineKey, version, value, expiresAt)
+        if (expiresAt !== undefined) this.#deps.expiries.put(batch, keyOfData(engineKey), expiresAt)
         slice.bytes += STORED_VALUE_HEADER_BYTES_MAX + value.length
       }
-      slice.bytes += ENTRY_OVERHEAD_BYTES + key.length
+      slice.bytes += ENTRY_OVERHEAD_BYTES + writes.keyLengthOf(slot)
       slice.entries++
     }
     return next
@@ -476,12 +477,14 @@ export class MemtableFlusher implements FlushControl {
   ): { next: number; bytes: number } {
     const { memtables, points } = this.#deps
     const cached = { next: start, bytes: 0 }
-    while (cached.next < list.length && cached.bytes < bytesMax) {
+    while (cached.bytes < bytesMax) {
+      cached.next = nextWanted(points, writes, list, cached.next)
+      if (cached.next === list.length) break
       const slot = list[cached.next++]!
-      const hash = writes.hashOf(slot)
-      if (!points.wantsFlushed(hash)) continue
       const key = writes.keyOf(slot)
-      points.put(key, hash, valueOfWrite(writes.writeOf(slot, key)))
+      const hash = writes.hashOf(slot)
+      const value = writes.valueAt(slot)
+      points.put(key, hash, value && { version: writes.versionOf(slot), value, expiresAt: writes.expiryOf(slot) })
       memtables.trim()
       cached.bytes += ENTRY_OVERHEAD_BYTES + key.length + writes.valueLengthOf(slot)
     }
@@ -501,7 +504,9 @@ export class MemtableFlusher implements FlushControl {
   }
 
   /** Saves the key's versions that were superseded above the safe point. Returns their size. */
-  #putHistory(part: PartBatch, writes: VersionChainTable, newest: Slot, key: Key, safePoint: Version): number {
+  #putHistory(part: PartBatch, writes: VersionChainTable, newest: Slot, safePoints: SafePoint): number {
+    const key = writes.keyOf(newest)
+    const safePoint = safePoints.at(key)
     let bytes = 0
     let supersededAt = writes.versionOf(newest)
     for (let slot = newest; slot !== NO_SLOT && supersededAt > safePoint;) {
@@ -560,6 +565,13 @@ export class MemtableFlusher implements FlushControl {
       if (isAhead) await writer.write(batch)
     }
   }
+}
+
+/** The position of the first row from `start` on that the cache wants, or the length of the list. */
+function nextWanted(points: PointCache, writes: VersionChainTable, list: SlotList, start: number): number {
+  let at = start
+  while (at < list.length && !points.wantsFlushed(writes.hashOf(list[at]!), writes.valueLengthOf(list[at]!))) at++
+  return at
 }
 
 interface OlderVersion {

@@ -43,7 +43,7 @@ export class DeletedSpanCache {
     this.#spans = [added, ...kept].slice(0, SPANS_MAX)
   }
 
-  onWrites(range: Span, writes: readonly MvccWrite[]): void {
+  onWrites(range: Span, writes: Iterable<MvccWrite>): void {
     for (const span of this.#spans) {
       if (!spansOverlap(span, range)) continue
       for (const write of writes) if (!write.isDeletion) cutAt(span, write.key)

@@ -1,5 +1,14 @@
 import { assert, type Key, type RangeId, seededHashOfKey, type Version } from '@cordillera/base'
-import { type Descriptor, type MvccWrite, type SafePoint, type Span, spansOverlap } from '@cordillera/ranges'
+import {
+  type Descriptor,
+  type EntryWrites,
+  type MvccWrite,
+  type PlainGroup,
+  PlainWrites,
+  type SafePoint,
+  type Span,
+  spansOverlap,
+} from '@cordillera/ranges'
 import { SpanSizeSample } from '../span-size-sample.js'
 import { SortedRuns } from './sorted-runs.js'
 import { NO_SLOT, type Slot, VersionChainTable } from './version-chain-table.js'
@@ -52,33 +61,59 @@ export class Memtable {
     return this.#newestVersion
   }
 
-  write(descriptor: Descriptor, writes: readonly MvccWrite[], safePoint: SafePoint): void {
-    const table = this.writes
-    const order = this.#order(descriptor)
-    const hashes = hashesOf(writes, this.#hashSeed)
-    table.prefetch(hashes, writes.length)
-    let bytes = 0
-    let overwrittenBytes = 0
-    for (let i = 0; i < writes.length; i++) {
-      const newest = writes[i]!
-      const { key, version } = newest
-      const hash = hashes[i]!
-      const slot = table.find(key, hash)
-      if (slot === NO_SLOT) {
-        order.slots.push(table.add(key, hash, newest))
-        this.sizes.add(key, key.length + newest.valueLength)
-      } else {
-        const oldest = safePoint.at(key)
-        if (oldest === safePoint.highest)
-          overwrittenBytes += ENTRY_OVERHEAD_BYTES + key.length + table.valueLengthOf(slot)
-        this.#overwrite(slot, newest, oldest)
-      }
-      if (version > this.#newestVersion) this.#newestVersion = version
-      bytes += ENTRY_OVERHEAD_BYTES + key.length + newest.valueLength
+  write(descriptor: Descriptor, writes: EntryWrites, safePoint: SafePoint): void {
+    const { slots } = this.#order(descriptor)
+    if (writes instanceof PlainWrites) {
+      for (const { group, version } of writes.groups) this.#writeGroup(slots, group, version, safePoint)
+    } else {
+      const hashes = hashesOf(writes, this.#hashSeed)
+      this.writes.prefetch(hashes, writes.length)
+      for (let i = 0; i < writes.length; i++) this.#write(slots, writes[i]!, hashes[i]!, safePoint)
     }
-    this.#bytes += bytes
-    this.#pinnedBytes = table.pinnedBytes
-    this.#distinctBytes += bytes - overwrittenBytes
+    this.#pinnedBytes = this.writes.pinnedBytes
+  }
+
+  /** Copies a new key straight from the log entry. Only one that may be here becomes a string. */
+  #writeGroup(slots: Slot[], group: PlainGroup, version: Version, safePoint: SafePoint): void {
+    const table = this.writes
+    const { length } = group
+    const hashes = group.hashKeys(roomForHashes(length), this.#hashSeed)
+    table.prefetch(hashes, length)
+    for (let i = 0; i < length; i++) {
+      const hash = hashes[i]!
+      if (table.hasHash(hash)) {
+        this.#write(slots, group.writeAt(i, version), hash, safePoint)
+        continue
+      }
+      const slot = table.addFrom(group, i, hash, version)
+      const bytes = table.keyLengthOf(slot) + table.valueLengthOf(slot)
+      slots.push(slot)
+      if (!this.sizes.trySkip(bytes)) this.sizes.add(group.keyAt(i), bytes)
+      this.#count(version, bytes)
+    }
+  }
+
+  #write(slots: Slot[], newest: MvccWrite, hash: number, safePoint: SafePoint): void {
+    const table = this.writes
+    const { key } = newest
+    const bytes = key.length + newest.valueLength
+    const slot = table.find(key, hash)
+    if (slot === NO_SLOT) {
+      slots.push(table.add(key, hash, newest))
+      this.sizes.add(key, bytes)
+    } else {
+      const oldest = safePoint.at(key)
+      if (oldest === safePoint.highest)
+        this.#distinctBytes -= ENTRY_OVERHEAD_BYTES + key.length + table.valueLengthOf(slot)
+      this.#overwrite(slot, newest, oldest)
+    }
+    this.#count(newest.version, bytes)
+  }
+
+  #count(version: Version, keyAndValueBytes: number): void {
+    if (version > this.#newestVersion) this.#newestVersion = version
+    this.#bytes += ENTRY_OVERHEAD_BYTES + keyAndValueBytes
+    this.#distinctBytes += ENTRY_OVERHEAD_BYTES + keyAndValueBytes
   }
 
   /** The key's newest write at or below `at`. `hash` comes from {@link seededHashOfKey}. */
@@ -144,10 +179,15 @@ export class Memtable {
 }
 
 /** Scratch space, reused for every entry. */
-let hashes = new Int32Array(1024)
+let scratchHashes = new Int32Array(1024)
+
+function roomForHashes(count: number): Int32Array {
+  if (count > scratchHashes.length) scratchHashes = new Int32Array(2 * count)
+  return scratchHashes
+}
 
 function hashesOf(writes: readonly MvccWrite[], seed: number): Int32Array {
-  if (writes.length > hashes.length) hashes = new Int32Array(2 * writes.length)
+  const hashes = roomForHashes(writes.length)
   for (let i = 0; i < writes.length; i++) hashes[i] = seededHashOfKey(writes[i]!.key, seed)
   return hashes
 }

@@ -1,11 +1,11 @@
 import { Buffer } from 'node:buffer'
-import { copyKey, type Key, keyAt, Slab, type Version } from '@cordillera/base'
-import { ExpiringWrite, MvccWrite } from '@cordillera/ranges'
+import { copyKey, type Key, keyAt, NO_BYTES, Slab, type Version } from '@cordillera/base'
+import { DELETED, ExpiringWrite, MvccWrite, OFFSETS, type PlainGroup } from '@cordillera/ranges'
 
 /**
  * A write's offset in the table, in 8-byte units. A key's newest write always keeps its slot.
- * Layout: `f64 version, i32 source, i32 start, i32 end, i32 older, i32 keyLength, i32 hash`, and
- * the key. Only newest writes have a hash and a key.
+ * Layout: `f64 version, i32 source, i32 start, i32 end, i32 older, i32 keyLength, i32 hash`, a
+ * spare byte and the key. Only newest writes have a hash and a key.
  */
 export type Slot = number
 
@@ -41,13 +41,14 @@ export class VersionChainTable {
   #bytes = Buffer.allocUnsafeSlow(UNITS_MIN * UNIT_BYTES)
   #fields = new Int32Array(this.#bytes.buffer)
   #versions = new Float64Array(this.#bytes.buffer)
+  #words = new DataView(this.#bytes.buffer)
   #end = 0
   /** Head of the free list, linked through `OLDER`. */
   #free: Slot = NO_SLOT
   #keyCount = 0
   /** The buffers that values point into, and their reference counts. */
-  #sources: (Buffer | undefined)[] = []
-  #uses: number[] = []
+  readonly #sources: (Buffer | undefined)[] = []
+  readonly #uses: number[] = []
   /** Consecutive writes from one entry share their source. */
   #lastSource: Uint8Array | undefined
   /** Where {@link #lastSource}, or its copy, starts in the last of the sources. */
@@ -104,18 +105,34 @@ export class VersionChainTable {
     }
   }
 
+  /** False proves that no key with this hash is in the table. */
+  hasHash(hash: number): boolean {
+    const buckets = this.#buckets
+    const mask = buckets.length - 1
+    let at = (hash << 1) & mask
+    while (buckets[at + 1] !== 0 && buckets[at] !== hash) at = (at + 2) & mask
+    return buckets[at + 1] !== 0
+  }
+
   /** Adds a key that is not in the table yet. */
   add(key: Key, hash: number, write: MvccWrite): Slot {
-    if (4 * this.#keyCount >= this.#buckets.length) this.#growBuckets()
-    const { length } = key
-    const slot = this.#take(HEADER_UNITS + Math.ceil(length / UNIT_BYTES))
-    copyKey(key, this.#bytes, (slot + HEADER_UNITS) * UNIT_BYTES)
-    this.#fields[2 * slot + HASH] = hash
-    this.#fields[2 * slot + KEY_LENGTH] = length
-    this.#fields[2 * slot + OLDER] = NO_SLOT
+    const slot = this.#addSlot(key.length, hash)
+    copyKey(key, this.#bytes, keyStartOf(slot))
     this.#put(slot, write)
-    this.#occupy(hash, slot)
-    this.#keyCount++
+    return slot
+  }
+
+  /** Like {@link add}, for the mutation at `index` of a group. */
+  addFrom({ source, words, offsets }: PlainGroup, index: number, hash: number, version: Version): Slot {
+    const at = index * OFFSETS.count
+    const keyStart = offsets[at + OFFSETS.keyStart]!
+    const keyEnd = offsets[at + OFFSETS.keyEnd]!
+    const slot = this.#addSlot(keyEnd - keyStart, hash)
+    const shift = keyStartOf(slot) - keyStart
+    let from = keyStart
+    for (; from + 4 <= keyEnd; from += 4) this.#words.setInt32(from + shift, words.getInt32(from, true), true)
+    for (; from < keyEnd; from++) this.#bytes[from + shift] = source[from]!
+    this.#putValue(slot, version, source, offsets[at + OFFSETS.valueStart]!, offsets[at + OFFSETS.valueEnd]!)
     return slot
   }
 
@@ -179,9 +196,34 @@ export class VersionChainTable {
   }
 
   /** Valid only for a key's newest write. */
+  keyLengthOf(slot: Slot): number {
+    return this.#fields[2 * slot + KEY_LENGTH]!
+  }
+
+  /** Valid only for a key's newest write. */
   keyOf(slot: Slot): Key {
-    const start = (slot + HEADER_UNITS) * UNIT_BYTES
-    return keyAt(this.#bytes, start, start + this.#fields[2 * slot + KEY_LENGTH]!)
+    const start = keyStartOf(slot)
+    return keyAt(this.#bytes, start, start + this.keyLengthOf(slot))
+  }
+
+  /** Like `tag + keyOf(slot)` for one character, but V8 need not copy the key again to read it. */
+  taggedKeyOf(slot: Slot, tag: Key): Key {
+    const start = keyStartOf(slot)
+    this.#bytes[start - 1] = tag.charCodeAt(0)
+    return keyAt(this.#bytes, start - 1, start + this.keyLengthOf(slot))
+  }
+
+  /** Undefined for a tombstone. */
+  valueAt(slot: Slot): Uint8Array | undefined {
+    const field = 2 * slot
+    const start = this.#fields[field + START]!
+    const end = this.#fields[field + END]!
+    if (end > start) return this.#sources[this.#fields[field + SOURCE]!]!.subarray(start, end)
+    return end === DELETED ? undefined : NO_BYTES
+  }
+
+  expiryOf(slot: Slot): Version | undefined {
+    return this.#expiries.size === 0 ? undefined : this.#expiries.get(slot)
   }
 
   writeOf(slot: Slot, key: Key): MvccWrite {
@@ -192,7 +234,7 @@ export class VersionChainTable {
     const source = this.#sources[held]!
     const start = this.#fields[field + START]!
     const end = this.#fields[field + END]!
-    const expiresAt = this.#expiries.size === 0 ? undefined : this.#expiries.get(slot)
+    const expiresAt = this.expiryOf(slot)
     if (expiresAt === undefined) return new MvccWrite(key, version, source, start, end)
     return new ExpiringWrite(key, version, source, start, end, expiresAt)
   }
@@ -203,8 +245,8 @@ export class VersionChainTable {
     this.#end = 0
     this.#free = NO_SLOT
     this.#keyCount = 0
-    this.#sources = []
-    this.#uses = []
+    this.#sources.length = 0
+    this.#uses.length = 0
     this.#lastSource = undefined
     this.#pinnedBytes = 0
     this.#sharedBuffers = new WeakSet()
@@ -215,30 +257,44 @@ export class VersionChainTable {
     const { length } = key
     if (this.#fields[2 * slot + KEY_LENGTH] !== length) return false
     const bytes = this.#bytes
-    const start = (slot + HEADER_UNITS) * UNIT_BYTES
+    const start = keyStartOf(slot)
     for (let i = 0; i < length; i++) if (bytes[start + i] !== key.charCodeAt(i)) return false
     return true
   }
 
-  #put(slot: Slot, write: MvccWrite): void {
-    const field = 2 * slot
-    const fields = this.#fields
-    this.#versions[slot] = write.version
-    const { expiresAt } = write
+  /** The caller must fill in the key and the write. */
+  #addSlot(keyLength: number, hash: number): Slot {
+    if (4 * this.#keyCount >= this.#buckets.length) this.#growBuckets()
+    const slot = this.#take(HEADER_UNITS + Math.ceil((1 + keyLength) / UNIT_BYTES))
+    this.#fields[2 * slot + HASH] = hash
+    this.#fields[2 * slot + KEY_LENGTH] = keyLength
+    this.#fields[2 * slot + OLDER] = NO_SLOT
+    this.#occupy(hash, slot)
+    this.#keyCount++
+    return slot
+  }
+
+  #put(slot: Slot, { version, source, start, end, expiresAt }: MvccWrite): void {
     if (expiresAt !== undefined) this.#expiries.set(slot, expiresAt)
-    if (write.isDeletion) {
-      fields[field + SOURCE] = NO_SLOT
-      fields[field + START] = 0
-      fields[field + END] = write.end
-      return
-    }
-    const { source } = write
+    this.#putValue(slot, version, source, start, end)
+  }
+
+  #putValue(slot: Slot, version: Version, source: Uint8Array, start: number, end: number): void {
+    const field = 2 * slot
+    const isDeletion = end === DELETED
+    this.#versions[slot] = version
+    this.#fields[field + SOURCE] = isDeletion ? NO_SLOT : this.#use(source)
+    const offset = isDeletion ? 0 : this.#lastOffset
+    this.#fields[field + START] = offset + start
+    this.#fields[field + END] = offset + end
+  }
+
+  /** Counts one more value in the source, and returns its number. */
+  #use(source: Uint8Array): number {
     if (source !== this.#lastSource) this.#retain(source)
     const held = this.#sources.length - 1
     this.#uses[held]!++
-    fields[field + SOURCE] = held
-    fields[field + START] = this.#lastOffset + write.start
-    fields[field + END] = this.#lastOffset + write.end
+    return held
   }
 
   /**
@@ -296,6 +352,7 @@ export class VersionChainTable {
       this.#bytes = bytes
       this.#fields = new Int32Array(bytes.buffer)
       this.#versions = new Float64Array(bytes.buffer)
+      this.#words = new DataView(bytes.buffer)
     }
     return slot
   }
@@ -316,4 +373,8 @@ export class VersionChainTable {
       if (before[at + 1] !== 0) this.#occupy(before[at]!, before[at + 1]! - 1)
     }
   }
+}
+
+function keyStartOf(slot: Slot): number {
+  return (slot + HEADER_UNITS) * UNIT_BYTES + 1
 }

@@ -128,6 +128,12 @@ describe('the memory of rows', () => {
     expect(model.store.rowCacheBytes).toBeGreaterThan(900_000)
   })
 
+  it('holds a key without a value only after a get', async () => {
+    const model = await withRows(10, {}, '')
+    expect(model.store.rowCacheBytes).toBe(0)
+    expect([await model.isHit(keyOf(3)), await model.isHit(keyOf(3))]).toEqual([false, true])
+  })
+
   it('is not taken from unflushed writes', async () => {
     const model = await withRows(100, { memoryBytesMax: 300_000 }, VALUE)
     while (!model.store.flusher.isFull) model.write(keyOf(999), VALUE)
