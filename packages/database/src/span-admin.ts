@@ -37,8 +37,8 @@ export function presplit<K>(
   if (!Array.isArray(keys)) throw new TypeError("The first argument 'keys' must be an array")
   keys.forEach(requireKey)
   options = checkOnlyOptions('presplit()', OPTIONS.onDisk, options)
-  const storedKeys = () => keys.map((key) => storedKeyOf(host.db, host.span.start, key, options ?? {}))
-  return whenOpen(host, options?.signal, async (call) => storedSpans(host).presplit(storedKeys(), call))
+  const storedKeys = keys.map((key) => storedKeyOf(host.db, host.span.start, key, options ?? {}))
+  return whenOpen(host, options?.signal, async (call) => storedSpans(host).presplit(storedKeys, call))
 }
 
 function onDisk<K, Result>(
@@ -48,11 +48,9 @@ function onDisk<K, Result>(
   act: (spans: SpanAdminClient, span: KeySpan, call: Call) => Result | Promise<Result>,
 ): Promise<Result> {
   const options = spanOptionsOf(method, bounds)
-  const run = async (call: Call): Promise<Result> => {
-    const { start, end } = spanOf(host.span, encodeSpan(levelOf(host.db, options?.sublevel), bounds, options))
-    return act(storedSpans(host), { start: shortenBound(start), end: shortenBound(end) }, call)
-  }
-  return whenOpen(host, options?.signal, run)
+  const { start, end } = spanOf(host.span, encodeSpan(levelOf(host.db, options?.sublevel), bounds, options))
+  const span = { start: shortenBound(start), end: shortenBound(end) }
+  return whenOpen(host, options?.signal, async (call) => act(storedSpans(host), span, call))
 }
 
 function whenOpen<Result>(

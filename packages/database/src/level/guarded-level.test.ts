@@ -113,9 +113,27 @@ it('a chained batch refuses what abstract-level would get wrong', async () => {
   expect(() => a.batch().del('k', { sublevel: b })).toThrow(coded('BAD_REQUEST', 'outside its sublevel'))
 })
 
-it('calls on spans wait for the database to open, and encode their keys', async () => {
+it('calls on spans encode their keys', async () => {
   const hex = { keyEncoding: 'hex' }
   await Promise.all([db.approximateSize({ prefix: '61', ...hex }), db.compactRange('a', 'b'), db.presplit(['61'], hex)])
+  const span = { start: expect.stringMatching(/shop.?a$/s), end: expect.stringMatching(/shop.?b$/s) }
+  expect(store.spanCalls).toEqual([span, span, [span.start]])
+})
+
+it('calls on spans keep their keys while they wait for the database to open', async () => {
+  const [start, end, options] = [Buffer.from('a'), Buffer.from('b'), { keyEncoding: 'buffer' }]
+  const keys = [start]
+  await db.close()
+  const calls = [
+    db.open(),
+    db.approximateSize(start, end, options),
+    db.compactRange(start, end, options),
+    db.presplit(keys, options),
+  ]
+  expect(db.status).toBe('opening')
+  for (const key of [start, end]) key.fill('z')
+  keys.push(end)
+  await Promise.all(calls)
   const span = { start: expect.stringMatching(/shop.?a$/s), end: expect.stringMatching(/shop.?b$/s) }
   expect(store.spanCalls).toEqual([span, span, [span.start]])
 })
