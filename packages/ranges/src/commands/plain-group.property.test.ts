@@ -92,6 +92,8 @@ function applyAll(log: (readonly [Command, number])[][][], group: typeof plain) 
     })
     const { writes, ...rest } = applyEntry(view, joinBlocks(0, 100 * (i + 1), encoded))
     if (writes instanceof PlainWrites) plainEntries++
+    // Every open scan and deleted span iterates again.
+    expect([...writes][0]).toBe([...writes][0])
     const facts = Array.from(writes, ({ key, version, value }) => ({ key, version, value }))
     for (const { key, version, value } of facts) versions.set(key, value === undefined ? 0 : version)
     return { ...rest, facts, length: writes.length, metadata: Buffer.from(view.metadata.encode(PROTOCOL_NEWEST)) }

@@ -19,7 +19,7 @@ import { DELETE, PUT } from './write-guard.js'
 export const OFFSETS = { keyStart: 0, keyEnd: 1, valueStart: 2, valueEnd: 3, count: 4 } as const
 
 /**
- * A `group` step that only puts and deletes, without guards. That is what most batches are.
+ * A `group` step that only puts and deletes, without guards or a ticket, as most batches do.
  *
  * Its keys stay in the bytes of the log entry, so that a replica can check and apply it without
  * making a string and several objects for each. It can still be used like any other `group`.
@@ -124,18 +124,25 @@ export class PlainGroup {
 /** The writes of one log entry. */
 export type EntryWrites = readonly MvccWrite[] | PlainWrites
 
-/** The writes of an entry that has only plain groups. Iterating makes an object for each. */
+/** The writes of an entry that has only plain groups. The first iteration decodes them. */
 export class PlainWrites implements Iterable<MvccWrite> {
   /** In the order of their versions. */
   readonly groups: { readonly group: PlainGroup; readonly version: Version }[] = []
   length = 0
+  #decoded: MvccWrite[] | undefined
 
   add(group: PlainGroup, version: Version): void {
+    this.#decoded = undefined
     this.groups.push({ group, version })
     this.length += group.length
   }
 
-  *[Symbol.iterator](): Iterator<MvccWrite> {
-    for (const { group, version } of this.groups) for (let i = 0; i < group.length; i++) yield group.writeAt(i, version)
+  [Symbol.iterator](): Iterator<MvccWrite> {
+    if (this.#decoded === undefined) {
+      this.#decoded = []
+      for (const { group, version } of this.groups)
+        for (let i = 0; i < group.length; i++) this.#decoded.push(group.writeAt(i, version))
+    }
+    return this.#decoded.values()
   }
 }

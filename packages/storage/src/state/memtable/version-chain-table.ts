@@ -27,7 +27,7 @@ const NOT_NEWEST = -1
  * The first capacity, about 80 KiB in all. A small database stays small, and a busy one doubles it.
  */
 const KEYS_MIN = 1024
-/** Room for that many keys of up to 32 bytes. */
+/** Room for that many keys of up to 31 bytes. */
 const UNITS_MIN = 8 * KEYS_MIN
 
 /**
