@@ -102,9 +102,9 @@ function applyAll(log: (readonly [Command, number])[][][], group: typeof plain) 
 }
 
 describe('a plain group', () => {
-  it('has the effect of a decoded one, beside any other commands', () => {
+  it('has the effect of a decoded one, beside any other commands', async () => {
     let plainEntries = 0
-    fc.assert(
+    await fc.assert(
       fc.property(entries, (log) => {
         const [here, there] = [applyAll(log, plain), applyAll(log, decoded)]
         expect(here.effects).toEqual(there.effects)
@@ -116,9 +116,9 @@ describe('a plain group', () => {
     expect(plainEntries).toBeGreaterThan(100)
   })
 
-  it('is read only from bytes that the decoder accepts, and with the same result', () => {
+  it('is read only from bytes that the decoder accepts, and with the same result', async () => {
     const flips = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 2 })
-    fc.assert(
+    await fc.assert(
       fc.property(mutations, flips, fc.nat(2), (list, changes, cutBytes) => {
         const writer = new ByteWriter()
         writeTransactionStep(writer, plain(list))

@@ -50,12 +50,12 @@ function expectSameAsDecoded(batches: readonly Mutation[][], keys: readonly stri
   expect(factsOf(plain, keys, batches.length)).toEqual(factsOf(decoded, keys, batches.length))
 }
 
-it('stores encoded groups as it stores their decoded writes', () => {
+it('stores encoded groups as it stores their decoded writes', async () => {
   const mutation = fc
     .tuple(fc.constantFrom(...KEYS), fc.option(fc.uint8Array({ maxLength: 5 }), { freq: 3 }))
     .map(([key, value]): Mutation => (value === null ? { kind: 'delete', key } : { kind: 'put', key, value }))
   const batch = fc.uniqueArray(mutation, { minLength: 1, maxLength: 20, selector: ({ key }) => key })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(batch, { maxLength: 6 }), fc.nat(6), (batches, safeAt) =>
       expectSameAsDecoded(batches, KEYS, SafePoint.of(safeAt)),
     ),
