@@ -12,6 +12,8 @@ const FIRST = [
   'test/extreme-requests.test.ts',
   'test/system-range.test.ts',
   'test/all-cores.test.ts',
+  'test/browser/pages.test.ts',
+  'test/browser/tour.test.ts',
   'packages/simulation-tests/src/run-seed.test.ts',
   'packages/simulation-tests/src/scenarios/load-splits.test.ts',
   'packages/simulation-tests/src/scenarios/full-links.test.ts',
