@@ -91,6 +91,7 @@ function transact(step: TransactionStep): RangeRequest {
 const own = { nodeId: CLIENT, incarnation: 5 }
 const transaction = { ...own, sequence: 3 }
 const mutations = [{ kind: 'delete', key: 'a\x00k' }] as const
+const withSystemKey = [...mutations, { kind: 'delete', key: '\x00oracle' }] as const
 const lock = {
   step: 'lock',
   begunAfter: 0,
@@ -153,6 +154,8 @@ describe('a client', () => {
     ],
     ['a primary key in the system range', transact({ ...lock, primaryKey: '\x00oracle' })],
     ['a secondary key in the system range', transact({ ...lock, secondaryKeys: ['b\x00k', '\x00oracle'] })],
+    ['a batch with a key in the system range', transact({ step: 'group', mutations: withSystemKey })],
+    ['a lock of a key in the system range', transact({ ...lock, mutations: withSystemKey })],
     ['an enlisted key in the system range', transact({ step: 'enlist', transaction, secondaryKeys: ['\x00oracle'] })],
     ['a malformed block', { kind: 'write', rangeId: 2, count: 1, block: Buffer.from('\x01noise') }],
     ['an oversized read', { ...read, keys: Array(513).fill('a\x00k') }],

@@ -1,33 +1,15 @@
 import { Buffer } from 'node:buffer'
 import { seededHashOfKey } from '@cordillera/base'
-import {
-  applyEntry,
-  type Descriptor,
-  joinBlocks,
-  type Mutation,
-  PlainWrites,
-  RangeMetadata,
-  SafePoint,
-  WriteBlockBuilder,
-} from '@cordillera/ranges'
+import { type Descriptor, type Mutation, SafePoint } from '@cordillera/ranges'
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
+import { plainWritesOf } from '../testing/plain-writes.js'
 import { Memtable } from './memtable.js'
 
 const SEED = 0x9e3779b1
 const descriptor: Descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
 /** Their lengths end at each position within a word and a unit. */
 const KEYS = Array.from({ length: 40 }, (_, length) => '\xff\0k'.repeat(length).slice(0, length))
-
-function writesOf(version: number, mutations: readonly Mutation[]) {
-  const unread = () => expect.unreachable()
-  const reads = { versionOf: unread, endOf: unread, modifiedOf: unread, valueHeaderOf: unread }
-  const view = { descriptor, metadata: new RangeMetadata(), idempotencyRecordOf: unread, ...reads }
-  const block = new WriteBlockBuilder(1).transact(1, '', { step: 'group', mutations }).take()
-  const { writes } = applyEntry(view, joinBlocks(0, version, [block]))
-  expect(writes).toBeInstanceOf(PlainWrites)
-  return writes
-}
 
 function factsOf(memtable: Memtable, keys: readonly string[], versions: number) {
   const { bytes, distinctBytes, newestVersion, sizes } = memtable
@@ -43,7 +25,7 @@ function factsOf(memtable: Memtable, keys: readonly string[], versions: number) 
 function expectSameAsDecoded(batches: readonly Mutation[][], keys: readonly string[], safePoint: SafePoint): void {
   const [plain, decoded] = [new Memtable(SEED), new Memtable(SEED)]
   for (const [i, mutations] of batches.entries()) {
-    const writes = writesOf(i + 1, mutations)
+    const writes = plainWritesOf(i + 1, mutations)
     plain.write(descriptor, writes, safePoint)
     decoded.write(descriptor, [...writes], safePoint)
   }
