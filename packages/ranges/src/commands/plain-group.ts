@@ -15,7 +15,10 @@ import { DELETED, MvccWrite } from './mvcc-write.js'
 import { decodeTransactionStep, GROUP_TAG, type Mutation } from './transaction-command.js'
 import { DELETE, PUT } from './write-guard.js'
 
-/** The fields of one mutation in {@link PlainGroup.offsets}. A delete's value ends at `DELETED`. */
+/**
+ * Each mutation has `count` numbers in {@link PlainGroup.offsets}, at these positions. The value of
+ * a delete ends at `DELETED`.
+ */
 export const OFFSETS = { keyStart: 0, keyEnd: 1, valueStart: 2, valueEnd: 3, count: 4 } as const
 
 /**

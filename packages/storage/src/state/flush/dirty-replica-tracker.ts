@@ -79,7 +79,7 @@ export class DirtyReplicaTracker {
   apply(live: LiveReplica, index: LogIndex, term: Term, writes: EntryWrites, descriptor: Descriptor): void {
     assertNext(live, index, term)
     if (writes.length > 0) {
-      this.#check(live.descriptor, writes)
+      this.#inspectWrites(live.descriptor, writes)
       this.#memtables.write(live.descriptor, writes, this.#catalog.safePoint)
     }
     const { start, end } = live.descriptor
@@ -125,13 +125,14 @@ export class DirtyReplicaTracker {
     this.#advance(live, index, term, whole)
   }
 
-  #check(span: Span, writes: EntryWrites): void {
+  /** Asserts that the writes are in the span, and notes whether any is a delete. */
+  #inspectWrites(span: Span, writes: EntryWrites): void {
     if (writes instanceof PlainWrites) {
-      for (const { group } of writes.groups) this.#note(group.isWithin(span), group.hasDeletes)
-    } else for (const { key, isDeletion } of writes) this.#note(spanContains(span, key), isDeletion)
+      for (const { group } of writes.groups) this.#noteWrite(group.isWithin(span), group.hasDeletes)
+    } else for (const { key, isDeletion } of writes) this.#noteWrite(spanContains(span, key), isDeletion)
   }
 
-  #note(isWithinSpan: boolean, hasDeletes: boolean): void {
+  #noteWrite(isWithinSpan: boolean, hasDeletes: boolean): void {
     assert(isWithinSpan, 'a replica writes within its span')
     if (hasDeletes) this.hasDeletes = true
   }
