@@ -24,8 +24,8 @@ export const pointCacheMutants: readonly Mutant[] = [
   {
     name: 'point-cache-misses-a-batch',
     row: 'rule: removals and Raft snapshots remove the cached rows of their keys',
-    file: `${STATE}/engine/checksummed-engine.ts`,
-    find: 'pointCache?.onWritten(hashes)',
+    file: `${STATE}/engine/checksummed-batch.ts`,
+    find: 'pointCache?.onWritten(this.#hashes)',
     put: 'pointCache?.onWritten([])',
     test: `${STATE}/row-cache/row-cache.test`,
     title: 'plain map',

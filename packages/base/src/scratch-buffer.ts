@@ -5,20 +5,32 @@ const KEPT_VIEW_BYTES_MAX = 512
 
 /** Memory that is reused for one piece after another, such as the rows of a flush. */
 export class ScratchBuffer {
-  #buffer = Buffer.allocUnsafeSlow(KEPT_VIEW_BYTES_MAX)
-  readonly #views = new Array<Buffer | undefined>(KEPT_VIEW_BYTES_MAX + 1).fill(undefined)
+  #buffer!: Buffer
+  /** By length. The whole buffer stands for a view that has not been needed yet. */
+  #views!: Buffer[]
+
+  constructor() {
+    this.#allocate(KEPT_VIEW_BYTES_MAX)
+  }
 
   /**
    * The memory is not initialized. All pieces start at the same byte, so a shorter piece shows the
    * start of the one before it. A longer piece may lose those bytes.
    */
   take(length: number): Buffer {
-    if (length > this.#buffer.length) {
-      this.#buffer = Buffer.allocUnsafeSlow(2 * length)
-      this.#views.fill(undefined)
-    }
-    if (length > KEPT_VIEW_BYTES_MAX) return this.#buffer.subarray(0, length)
-    this.#views[length] ??= this.#buffer.subarray(0, length)
-    return this.#views[length]
+    const kept = length <= KEPT_VIEW_BYTES_MAX ? this.#views[length]! : this.#buffer
+    return kept.length === length ? kept : this.#newView(length)
+  }
+
+  #newView(length: number): Buffer {
+    if (length > this.#buffer.length) this.#allocate(2 * length)
+    const view = this.#buffer.subarray(0, length)
+    if (length <= KEPT_VIEW_BYTES_MAX) this.#views[length] = view
+    return view
+  }
+
+  #allocate(bytes: number): void {
+    this.#buffer = Buffer.allocUnsafeSlow(bytes)
+    this.#views = Array.from({ length: KEPT_VIEW_BYTES_MAX + 1 }, () => this.#buffer)
   }
 }

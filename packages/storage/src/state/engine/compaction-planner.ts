@@ -53,13 +53,20 @@ export class KeySampler {
     readonly rowsMax: number,
   ) {}
 
-  add(key: Key): void {
-    const last = this.picked.at(-1)
-    if (last !== undefined && last[1] < Math.min(this.rowsMin + (this.#seen >> 4), this.rowsMax)) {
-      last[0] = key
-      last[1]++
-    } else this.picked.push([key, 1])
-    this.#seen++
+  add(keys: readonly Key[]): void {
+    for (let at = 0; at < keys.length;) {
+      let last = this.picked.at(-1)
+      const rowsMax = Math.min(this.rowsMin + (this.#seen >> 4), this.rowsMax)
+      if (last === undefined || last[1] >= rowsMax) {
+        last = ['', 0]
+        this.picked.push(last)
+      }
+      const rows = Math.min(rowsMax - last[1], keys.length - at)
+      at += rows
+      this.#seen += rows
+      last[0] = keys[at - 1]!
+      last[1] += rows
+    }
   }
 }
 

@@ -20,8 +20,9 @@ import {
 } from '@cordillera/ranges'
 import type { ChangeLog } from '../changes/change-log.js'
 import type { RecentExpiryTracker } from '../changes/recent-expiry-tracker.js'
-import type { ChecksummedBatch, ChecksummedEngine } from '../engine/checksummed-engine.js'
-import { DATA_TAG, keyOfData, metadataKey } from '../engine/engine-keys.js'
+import type { ChecksummedBatch } from '../engine/checksummed-batch.js'
+import type { ChecksummedEngine } from '../engine/checksummed-engine.js'
+import { metadataKey } from '../engine/engine-keys.js'
 import type { EngineWriteQueue } from '../engine/engine-write-queue.js'
 import { ReadBatchSizer } from '../engine/read-batch-sizer.js'
 import type { BoundedSpan, EngineBatch } from '../engine/state-engine.js'
@@ -333,7 +334,7 @@ export class MemtableFlusher implements FlushControl {
       return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, metadataChecksum }
     })
     return {
-      batch: engine.batch({ isFlush: true }),
+      batch: engine.batch(),
       records,
       metadata,
       slots,
@@ -406,7 +407,9 @@ export class MemtableFlusher implements FlushControl {
       if (list.length >= GAP_KEYS_MIN && writes.versionOf(list.at(-1)!) > safePoint.at(writes.keyOf(list.at(-1)!)))
         part.gap = await findGap(engine, writes.keyOf(list[0]!), writes.keyOf(list.at(-1)!))
       for (let next = 0; next < list.length;) {
-        next = this.#fillSlice(slice, part, writes, list, next, safePoint)
+        const start = next
+        next = this.#fillSlice(slice, part, writes, list, start, safePoint)
+        this.#putNewest(part.batch, writes, list.slice(start, next))
         if (!isFull(slice)) continue
         const before = memtables.unflushedBytes
         // Long pauses would make long slices, so the flush does not queue behind other jobs.
@@ -421,8 +424,9 @@ export class MemtableFlusher implements FlushControl {
   }
 
   /**
-   * Puts the writes from `start` on, and returns the position of the next. The loop over all rows
-   * has its own function, because V8 would compile it several times within an async one.
+   * Adds the keys from `start` on to the slice, and saves their older versions. Returns the position
+   * of the next. The loop has its own function, because V8 would compile it several times within an
+   * async one.
    */
   #fillSlice(
     slice: Slice,
@@ -432,26 +436,26 @@ export class MemtableFlusher implements FlushControl {
     start: number,
     safePoint: SafePoint,
   ): number {
-    const { batch } = part
     let next = start
     while (next < list.length && !isFull(slice)) {
       const slot = list[next++]!
-      const engineKey = writes.taggedKeyOf(slot, DATA_TAG)
       const version = writes.versionOf(slot)
-      const value = writes.valueAt(slot)
-      const expiresAt = writes.expiryOf(slot)
       if (version > safePoint.lowest) slice.bytes += this.#putHistory(part, writes, slot, safePoint)
-      if (value === undefined) {
-        batch.delete(engineKey)
-      } else {
-        batch.putValue(engineKey, version, value, expiresAt)
-        if (expiresAt !== undefined) this.#deps.expiries.put(batch, keyOfData(engineKey), expiresAt)
-        slice.bytes += STORED_VALUE_HEADER_BYTES_MAX + value.length
-      }
-      slice.bytes += ENTRY_OVERHEAD_BYTES + writes.keyLengthOf(slot)
+      slice.bytes += ENTRY_OVERHEAD_BYTES + writes.keyLengthOf(slot) + writes.valueLengthOf(slot)
       slice.entries++
     }
     return next
+  }
+
+  #putNewest(batch: ChecksummedBatch, writes: VersionChainTable, slots: SlotList): void {
+    const deletes = slots.filter((slot) => writes.isTombstone(slot))
+    if (deletes.length > 0) batch.deleteFlushed(writes, deletes)
+    batch.putFlushed(writes, deletes.length > 0 ? slots.filter((slot) => !writes.isTombstone(slot)) : slots)
+    if (!writes.hasExpiries) return
+    for (const slot of slots) {
+      const expiresAt = writes.expiryOf(slot)
+      if (expiresAt !== undefined) this.#deps.expiries.put(batch, writes.keyOf(slot), expiresAt)
+    }
   }
 
   /** Call after the part is written. Until the memtable is dropped, it hides the older rows. */

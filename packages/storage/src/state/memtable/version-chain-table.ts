@@ -65,6 +65,10 @@ export class VersionChainTable {
     return this.#keyCount
   }
 
+  get hasExpiries(): boolean {
+    return this.#expiries.size > 0
+  }
+
   /** Memory in use, excluding values. */
   get bytes(): number {
     return this.#bytes.length + this.#buckets.byteLength
@@ -181,9 +185,13 @@ export class VersionChainTable {
     return Math.max(0, this.#fields[field + END]! - this.#fields[field + START]!)
   }
 
+  isTombstone(slot: Slot): boolean {
+    return this.#fields[2 * slot + SOURCE] === NO_SLOT
+  }
+
   /** Whether the write is a put without an expiry. */
   isPermanent(slot: Slot): boolean {
-    return this.#fields[2 * slot + SOURCE] !== NO_SLOT && !this.#expiries.has(slot)
+    return !this.isTombstone(slot) && !this.#expiries.has(slot)
   }
 
   olderOf(slot: Slot): Slot {
