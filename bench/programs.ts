@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { ROOT } from '../tools/paths.ts'
 import { PROGRAMS, type ProgramName } from './programs/list.ts'
-import type { ProgramJobs, Step } from './programs/program-process.ts'
+import type { ProgramJobs, Run } from './programs/program-process.ts'
 import { type Build, otherBuilds, THIS_BUILD } from './support/checkouts.ts'
 import { waitUntilIdle } from './support/compare.ts'
 import { namesOf, readFlags } from './support/flags.ts'
@@ -31,10 +31,11 @@ const COLUMNS = [
   ['CPU ms', 'cpuMs', 0],
   ['CPU', 'cpu', 2],
   ['wall', 'wall', 2],
+  ['more memory, MB', 'moreMemoryMb', 0],
+  ['more disk, MB', 'moreDiskMb', 0],
 ] as const
 
-/** The steps of each round. */
-type Rounds = Step[][]
+type Rounds = Run[]
 
 const missing = flags.only
   .flatMap((program) => PROGRAMS[program].packages)
@@ -63,9 +64,9 @@ async function measure(program: ProgramName, sync: boolean): Promise<Rounds[]> {
   const stores = [undefined, ...builds].map((build) => ({ build, rounds: [] as Rounds }))
   for (let round = 0; round < flags.rounds; round++) {
     for (const { build, rounds } of round % 2 === 0 ? stores : stores.toReversed()) {
-      const steps = await runOnce(program, build, sync)
-      rounds.push(steps)
-      const wrong = steps.find(({ digest }, i) => digest !== stores[0]!.rounds[0]![i]!.digest)
+      const run = await runOnce(program, build, sync)
+      rounds.push(run)
+      const wrong = run.steps.find(({ digest }, i) => digest !== stores[0]!.rounds[0]!.steps[i]!.digest)
       if (wrong)
         throw new Error(`${program} has another result in "${wrong.name}" on ${build?.name ?? 'a second run'}.`)
     }
@@ -74,7 +75,7 @@ async function measure(program: ProgramName, sync: boolean): Promise<Rounds[]> {
   return stores.map(({ rounds }) => rounds)
 }
 
-async function runOnce(program: ProgramName, build: Build | undefined, sync: boolean): Promise<Step[]> {
+async function runOnce(program: ProgramName, build: Build | undefined, sync: boolean): Promise<Run> {
   const directory = mkdtempSync(join(runDirectory, 'store-'))
   const packagesUrl = pathToFileURL(join(flags.packages, 'package.json')).href
   const child = JobProcess.fork<ProgramJobs>(
@@ -94,8 +95,11 @@ async function runOnce(program: ProgramName, build: Build | undefined, sync: boo
 function rowsOf({ name }: Build, store: number, measured: Map<ProgramName, Rounds[]>) {
   const programs = [...measured].map(([program, stores]) => {
     const [control, ours] = [stores[0]!, stores[store]!]
-    const steps = ours[0]!.map((step) => ({ name: `  ${step.name}`, ...compareRounds(ours, control, step.name) }))
-    return { name: `${program} ${name}`, ...compareRounds(ours, control), steps }
+    const steps = ours[0]!.steps.map((step) => ({ name: `  ${step.name}`, ...compareRounds(ours, control, step.name) }))
+    const moreMb = (size: 'peakBytes' | 'diskBytes') =>
+      (median(ours.map((run) => run[size])) - median(control.map((run) => run[size]))) / 1e6
+    const sizes = { moreMemoryMb: moreMb('peakBytes'), moreDiskMb: moreMb('diskBytes') }
+    return { name: `${program} ${name}`, ...compareRounds(ours, control), ...sizes, steps }
   })
   const summary = (title: string, of: (ratios: number[]) => number) => ({
     name: `${title} ${name}`,
@@ -113,7 +117,9 @@ function rowsOf({ name }: Build, store: number, measured: Map<ProgramName, Round
 /** Compares one step, or else the whole run. */
 function compareRounds(ours: Rounds, control: Rounds, step?: string) {
   const timeOf = (rounds: Rounds, clock: 'cpuMs' | 'wallMs') =>
-    median(rounds.map((steps) => sum(steps.filter(({ name }) => name === (step ?? name)).map((each) => each[clock]))))
+    median(
+      rounds.map(({ steps }) => sum(steps.filter(({ name }) => name === (step ?? name)).map((each) => each[clock]))),
+    )
   const [controlCpuMs, cpuMs] = [timeOf(control, 'cpuMs'), timeOf(ours, 'cpuMs')]
   return { controlCpuMs, cpuMs, cpu: cpuMs / controlCpuMs, wall: timeOf(ours, 'wallMs') / timeOf(control, 'wallMs') }
 }

@@ -3,11 +3,20 @@ import { registerHooks } from 'node:module'
 import { SeededRandom } from '@cordillera/base'
 import type { Build } from '../support/checkouts.ts'
 import { serveJobs } from '../support/job-process.ts'
+import { diskBytes, peakResidentBytes } from '../support/usage.ts'
 import { levelClassOf } from './levels.ts'
 import { PROGRAMS, type ProgramName } from './list.ts'
 
-/** Runs one program once, on one store. */
-export interface Step {
+/** One run of a program, on one store. */
+export interface Run {
+  steps: Step[]
+  /** The most memory that the process has had, including the program's own. */
+  peakBytes: number
+  /** The size of the closed store. */
+  diskBytes: number
+}
+
+interface Step {
   name: string
   cpuMs: number
   wallMs: number
@@ -28,7 +37,7 @@ interface Job {
 export type ProgramJobs = typeof jobs
 
 const jobs = serveJobs({
-  async run({ program, build, sync, size, directory, packagesUrl }: Job): Promise<Step[]> {
+  async run({ program, build, sync, size, directory, packagesUrl }: Job): Promise<Run> {
     const run = await PROGRAMS[program].prepare({
       load: (specifier) => importAt(packagesUrl, specifier),
       scaled: (count) => Math.ceil(count * size),
@@ -45,7 +54,11 @@ const jobs = serveJobs({
       before = after
     }
     await run({ Level, directory, step })
-    return steps.map(({ result, ...times }) => ({ ...times, digest: hash('sha256', JSON.stringify([result])) }))
+    return {
+      peakBytes: peakResidentBytes(process.pid),
+      diskBytes: diskBytes(directory),
+      steps: steps.map(({ result, ...times }) => ({ ...times, digest: hash('sha256', JSON.stringify([result])) })),
+    }
   },
 })
 

@@ -12,6 +12,11 @@ export function requestedBytes(pid: number) {
   return Number(/^rchar: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))![1])
 }
 
+/** Unlike `maxRSS`, this does not start at the size of the parent process. */
+export function peakResidentBytes(pid: number): number {
+  return 1_024 * Number(/^VmHWM:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))![1])
+}
+
 export function diskBytes(directory: string): number {
   let bytes = 0
   for (const entry of readdirSync(directory, { withFileTypes: true })) {
