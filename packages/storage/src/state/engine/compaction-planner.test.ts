@@ -1,8 +1,10 @@
 import { Buffer } from 'node:buffer'
 import type { Key } from '@cordillera/base'
 import { ManualClock } from '@cordillera/base/testing'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { ChecksummedEngine } from './checksummed-engine.js'
+import { KeySampler } from './compaction-planner.js'
 import { GARBAGE_KEY } from './engine-keys.js'
 import { MemoryEngine } from './memory-engine.js'
 import { firstRows } from './read-rows.js'
@@ -148,4 +150,23 @@ it('compacts the small dead copy of a range that returns, unless the range has o
   expect([step, compactions.hasDeadCopy(span)]).toMatchObject([span, true])
   compactions.onStepEnded(step)
   expect(compactions.hasDeadCopy(span)).toBe(false)
+})
+
+it('samples the same keys however they are grouped, and counts each row once', async () => {
+  await fc.assert(
+    fc.property(fc.array(fc.nat(300)), fc.constantFrom(1, 64), (sizes, rowsMin) => {
+      const groups = sizes.map((size, group) => Array.from({ length: size }, (_, i) => `${group}/${i}`))
+      const [grouped, single] = [new KeySampler(rowsMin, 80), new KeySampler(rowsMin, 80)]
+      for (const keys of groups) grouped.add(keys)
+      const all = groups.flat()
+      for (const key of all) single.add([key])
+      expect(grouped.picked).toEqual(single.picked)
+      let seen = 0
+      for (const [key, rows] of grouped.picked) {
+        seen += rows
+        expect([key, rows <= 80]).toEqual([all[seen - 1], true])
+      }
+      expect(seen).toBe(all.length)
+    }),
+  )
 })

@@ -449,10 +449,11 @@ export class MemtableFlusher implements FlushControl {
 
   #putNewest(batch: ChecksummedBatch, writes: VersionChainTable, slots: SlotList): void {
     const deletes = slots.filter((slot) => writes.isTombstone(slot))
+    const puts = deletes.length > 0 ? slots.filter((slot) => !writes.isTombstone(slot)) : slots
     if (deletes.length > 0) batch.deleteFlushed(writes, deletes)
-    batch.putFlushed(writes, deletes.length > 0 ? slots.filter((slot) => !writes.isTombstone(slot)) : slots)
+    batch.putFlushed(writes, puts)
     if (!writes.hasExpiries) return
-    for (const slot of slots) {
+    for (const slot of puts) {
       const expiresAt = writes.expiryOf(slot)
       if (expiresAt !== undefined) this.#deps.expiries.put(batch, writes.keyOf(slot), expiresAt)
     }
