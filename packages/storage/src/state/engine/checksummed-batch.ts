@@ -6,6 +6,9 @@ import { DATA_TAG, GARBAGE_KEY, isData, keyOfData } from './engine-keys.js'
 import { CHECKSUM_BYTES, type RowChecksumWriter } from './row-checksum.js'
 import type { EngineBatch } from './state-engine.js'
 
+/** Keys are cheaper to report in groups. But a batch may delete a whole range, over many turns. */
+const REPORTED_KEYS = 256
+
 /** What a batch needs of its `ChecksummedEngine`. */
 export interface BatchOwner {
   readonly checksums: RowChecksumWriter
@@ -31,8 +34,11 @@ export class ChecksummedBatch implements EngineBatch {
   readonly #batch: EngineBatch
   readonly #owner: BatchOwner
   readonly #written = new WrittenKeys()
-  /** For the point cache. */
+  /** The data rows that the point cache must drop. */
   readonly #hashes: number[] = []
+  /** The keys of {@link put} and {@link delete} that have not been reported yet. */
+  readonly #putKeys: Key[] = []
+  readonly #deletedKeys: Key[] = []
   readonly #deletes = new KeySampler(1, 256)
   readonly #puts = new KeySampler(64, 4_096)
   #bytes = 0
@@ -43,17 +49,13 @@ export class ChecksummedBatch implements EngineBatch {
   }
 
   put(key: Key, value: Uint8Array): void {
-    if (isData(key)) {
-      this.#puts.add([key])
-      this.#onWriting(key)
-    }
+    if (isData(key) && this.#putKeys.push(key) === REPORTED_KEYS) this.#report()
     this.#bytes += key.length + value.length
     this.#batch.put(key, this.#owner.checksums.withChecksum(key, value))
   }
 
   delete(key: Key): void {
-    this.#deletes.add([key])
-    if (isData(key)) this.#onWriting(key)
+    if (this.#deletedKeys.push(key) === REPORTED_KEYS) this.#report()
     this.#delete(key)
   }
 
@@ -77,7 +79,18 @@ export class ChecksummedBatch implements EngineBatch {
   }
 
   write(): Promise<void> {
+    this.#report()
     return this.#owner.compactions?.measure(this.#deletes, this.#puts).then(() => this.#write()) ?? this.#write()
+  }
+
+  #report(): void {
+    const { rowCache, pointCache } = this.#owner
+    const [puts, deletes] = [this.#putKeys.splice(0), this.#deletedKeys.splice(0)]
+    this.#puts.add(puts)
+    this.#deletes.add(deletes)
+    const dataKeys = puts.concat(deletes.filter(isData))
+    rowCache?.onWriting(this.#written, dataKeys)
+    if (pointCache !== undefined) for (const key of dataKeys) this.#hashes.push(pointCache.hashOf(keyOfData(key)))
   }
 
   #write(): Promise<void> {
@@ -98,12 +111,6 @@ export class ChecksummedBatch implements EngineBatch {
     // Among lost keys a missing row means "unknown", so an empty row is the tombstone.
     if (this.#owner.isLost(key)) this.#batch.put(key, this.#owner.checksums.withChecksum(key, NO_BYTES))
     else this.#batch.delete(key)
-  }
-
-  #onWriting(key: Key): void {
-    const { rowCache, pointCache } = this.#owner
-    rowCache?.onWriting(this.#written, [key])
-    if (pointCache !== undefined) this.#hashes.push(pointCache.hashOf(keyOfData(key)))
   }
 }
 
