@@ -78,6 +78,20 @@ it('counts the old size of overwritten values', async () => {
   expect(await f.reclaim()).toEqual([[0, 999]])
 })
 
+it('counts the old size of the values that a flush overwrites', async () => {
+  const f = await Fixture.start()
+  const batch = f.engine.batch()
+  const table = {
+    taggedKeyOf: keyOf,
+    versionOf: () => 1,
+    valueAt: () => Buffer.from('small'),
+    expiryOf: () => undefined,
+  }
+  batch.putFlushed(table, rowsOf(0, 1_000))
+  await f.clock.run(batch.write())
+  expect(await f.reclaim()).toEqual([[0, 999]])
+})
+
 it('leaves a small fraction alone, unless space is short', async () => {
   const f = await Fixture.start()
   await f.write(rowsOf(0, ROWS, 10))
