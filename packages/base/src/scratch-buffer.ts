@@ -6,7 +6,7 @@ const KEPT_VIEW_BYTES_MAX = 512
 /** Memory that is reused for one piece after another, such as the rows of a flush. */
 export class ScratchBuffer {
   #buffer!: Buffer
-  /** By length. The whole buffer stands for a view that has not been needed yet. */
+  /** Indexed by length. Until a length is first needed, its element is the whole buffer. */
   #views!: Buffer[]
 
   constructor() {

@@ -6,10 +6,13 @@ import { DATA_TAG, GARBAGE_KEY, isData, keyOfData } from './engine-keys.js'
 import { CHECKSUM_BYTES, type RowChecksumWriter } from './row-checksum.js'
 import type { EngineBatch } from './state-engine.js'
 
-/** Keys are cheaper to report in groups. But a batch may delete a whole range, over many turns. */
+/**
+ * A batch reports its keys in groups of this size, which is cheaper than one by one. Reporting them
+ * only at the end would block the event loop, because a batch may delete a whole range.
+ */
 const REPORTED_KEYS = 256
 
-/** What a batch needs of its `ChecksummedEngine`. */
+/** The parts of a `ChecksummedEngine` that its batches use. */
 export interface BatchOwner {
   readonly checksums: RowChecksumWriter
   readonly compactions: CompactionPlanner | undefined
@@ -34,7 +37,7 @@ export class ChecksummedBatch implements EngineBatch {
   readonly #batch: EngineBatch
   readonly #owner: BatchOwner
   readonly #written = new WrittenKeys()
-  /** The data rows that the point cache must drop. */
+  /** The hashes of the keys that the point cache must drop. */
   readonly #hashes: number[] = []
   /** The keys of {@link put} and {@link delete} that have not been reported yet. */
   readonly #putKeys: Key[] = []
